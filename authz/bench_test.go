@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// principalFilterState is an [authz.FilterState] that contains only the
+// fakeClientIdentityState is an [authz.FilterState] that contains only the
 // client's identity.
 type fakeClientIdentityState string
 
@@ -19,7 +19,7 @@ func (s fakeClientIdentityState) FilterState(key string) (string, bool) {
 	return string(s), key == authz.PeerPrincipal
 }
 
-// headersWithOneName is an [authz.Headers] with one header, which may have
+// fakeMultiValueHeader is an [authz.Headers] with one header, which may have
 // several values.
 type fakeMultiValueHeader struct {
 	name   string

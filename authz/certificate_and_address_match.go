@@ -88,7 +88,7 @@ func hostMatchesDNSName(host, name string) bool {
 
 func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
-// matchAddressText reports whether the request's IP address or destination
+// matchIPOrPortAsString reports whether the request's IP address or destination
 // port, formatted as a string, matches the pattern in c.
 //
 // DENY rules set r to possibleMatch, which treats doubtful cases as a match. In
@@ -117,8 +117,8 @@ func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText
 		r == possibleMatch && addr.Is4In6() && e.matchPatternInPooledBuffer(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// formatAndMatchPattern reports whether the bytes that appendText writes match
-// p. It uses a pooled buffer to avoid allocating a string.
+// matchPatternInPooledBuffer reports whether the bytes that appendText writes
+// match p. It uses a pooled buffer to avoid allocating a string.
 func (e *requestEvaluator) matchPatternInPooledBuffer(appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// A matchCertainty specifies how a clause treats an ambiguous request
+// An ambiguousInputMode specifies how a clause treats an ambiguous request
 // attribute, such as a repeated header or an unknown address. In certainMatch
 // mode, the clause must match under every interpretation of the attribute. In
 // possibleMatch mode, one matching interpretation is enough. See "Ambiguous
@@ -17,7 +17,7 @@ const (
 	possibleMatch                           // at least one value must satisfy it
 )
 
-// negated swaps the modes certainMatch and possibleMatch. The operand of a Not
+// opposite swaps the modes certainMatch and possibleMatch. The operand of a Not
 // clause is evaluated in the swapped mode. For example, "not header=a" is
 // certainly true of a repeated header only if "header=a" is not even possibly
 // true.
@@ -129,7 +129,7 @@ func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
 	return netip.Addr{}
 }
 
-// additionalRemoteIPToMatch returns a second client IP address that a denying
+// secondClientIPForDenyRules returns a second client IP address that a denying
 // rule must also test, such as the address of a gateway in front of the client.
 // The address is [Request].AlsoRemoteIP.
 //

@@ -86,17 +86,17 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// neverMatchingRuleDistance is added to the score of a rule that no request can
-// match, so that the rule ranks last. Explanations use the score to find the
-// policy that came closest to matching. The score is normally the number of
-// failed clauses (see distanceFromMatching), which is always less than this
-// penalty.
+// rankPenaltyForImpossibleRule is added to the score of a rule that no request
+// can match, so that the rule ranks last. Explanations use the score to find
+// the policy that came closest to matching. The score is normally the number of
+// failed clauses (see countClausesPreventingMatch), which is always less than
+// this penalty.
 const rankPenaltyForImpossibleRule = 1 << 20
 
-// distanceFromMatching measures how far a policy is from matching a request.
-// The argument reasons lists the policy's failed clauses. The result is the
-// smallest number of those clauses that would have to succeed for the policy to
-// match.
+// countClausesPreventingMatch measures how far a policy is from matching a
+// request. The argument reasons lists the policy's failed clauses. The result
+// is the smallest number of those clauses that would have to succeed for the
+// policy to match.
 func countClausesPreventingMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {

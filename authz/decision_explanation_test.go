@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// clauseRequiringHeaderValue1 returns a clause that requires the named header
-// to have the value "1".
+// newHeaderEqualsOneClause returns a clause that requires the named header to
+// have the value "1".
 func newHeaderEqualsOneClause(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
-// anyHeaderIsSetTo1 returns an Or of clauseRequiringHeaderValue1 clauses for
+// newOrOfHeaderClauses returns an Or of newHeaderEqualsOneClause clauses for
 // the headers named "0" to n-1.
 func newOrOfHeaderClauses(n int) Or {
 	var all Or

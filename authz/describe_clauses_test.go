@@ -43,7 +43,7 @@ func mustTemplate(t *testing.T, text string) *URITemplate {
 	return &URITemplate{template}
 }
 
-// A clauseDescriptionCase is a test case for the explanation of a decision. The
+// An explanationTestCase is a test case for the explanation of a decision. The
 // request is evaluated against a DENY policy that contains the clause.
 // wantReason is the expected explanation of why the clause did or did not
 // match.

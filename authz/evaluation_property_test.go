@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// propertyIterations is the number of random cases for each property test. The
-// properties apply to all policies and requests. The tests generate them from a
-// small vocabulary, so that matches are frequent.
+// iterationsPerPropertyTest is the number of random cases for each property
+// test. The properties apply to all policies and requests. The tests generate
+// them from a small vocabulary, so that matches are frequent.
 
 const iterationsPerPropertyTest = 20_000
 
@@ -284,10 +284,10 @@ func TestAllowAndDenyRulesMatchTheSameWellFormedRequests(t *testing.T) {
 	})
 }
 
-// matchesNonIPFilterStateAsIP reports whether c or any of its subclauses
-// matches an IP range against the filter state key "a". Generated requests
-// never store an IP address under "a". Such a clause therefore always sees an
-// unknown address and has no definite result.
+// clauseTestsUnparsableIP reports whether c or any of its subclauses matches an
+// IP range against the filter state key "a". Generated requests never store an
+// IP address under "a". Such a clause therefore always sees an unknown address
+// and has no definite result.
 func (w policyGenerator) clauseTestsUnparsableIP(c Clause) bool {
 	switch c := c.(type) {
 	case And:

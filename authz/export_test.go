@@ -1,7 +1,7 @@
 package authz
 
-// DisablePolicyIndexes removes all indexes from s, so that s is evaluated
-// linearly from then on.
+// ForceLinearPolicyEvaluation removes all indexes from s, so that s is
+// evaluated linearly from then on.
 func ForceLinearPolicyEvaluation(s *PolicySet) {
 	s.index, s.indexedRequestAttributes = nil, nil
 	for i := range s.policies {

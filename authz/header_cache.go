@@ -15,7 +15,7 @@ type repeatedHeaderCache struct {
 	joinedValues []byte   // joined values of all cached headers
 }
 
-// A cachedHeaderLocation records where a repeatedHeaderCache stores one header
+// A headerOffsetsInCache records where a repeatedHeaderCache stores one header
 // that occurs several times in a request. One range of offsets covers the
 // header's individual values. The other range covers the same values joined by
 // commas.

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// headersEnvoyJoinsWithCommas lists the request headers whose repeated lines
-// Envoy 1.40 joins into one comma-separated line. Envoy keeps the lines of all
-// other headers, including cookie, separate.
+// headersCoalescedByEnvoy lists the request headers whose repeated lines Envoy
+// 1.40 joins into one comma-separated line. Envoy keeps the lines of all other
+// headers, including cookie, separate.
 var headersCoalescedByEnvoy = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",

@@ -2,7 +2,7 @@ package authz
 
 import "testing"
 
-// TestOneOfCommaJoinedHeaderValuesCanDenyButNotAllow covers the repeated
+// TestMatchingOneValueOfRepeatedHeaderDeniesButNeverAllows covers the repeated
 // headers that Envoy joins into one comma-separated line, so that its policies
 // never see the individual values. It verifies that a match on one individual
 // value is enough for a DENY policy, but not for an ALLOW policy.

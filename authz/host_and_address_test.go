@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// TestDenyMatchesMoreHostsAndRemoteIPsThanAllow verifies that clauses on the
-// host and on the remote address match more broadly in a DENY policy than in an
-// ALLOW policy. See "Differences from Envoy" in the package documentation.
+// TestDenyRulesMatchHostAndClientIPMoreBroadlyThanAllowRules verifies that
+// clauses on the host and on the remote address match more broadly in a DENY
+// policy than in an ALLOW policy. See "Differences from Envoy" in the package
+// documentation.
 func TestDenyRulesMatchHostAndClientIPMoreBroadlyThanAllowRules(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
@@ -61,10 +62,10 @@ func TestDenyRulesMatchHostAndClientIPMoreBroadlyThanAllowRules(t *testing.T) {
 	}
 }
 
-// TestKeepHostCaseMakesDenyCaseSensitive verifies that a DENY policy compares
-// host names case-sensitively after a call to PolicySet.KeepHostCase. Envoy
-// does the same with configuration from an older istiod. The test covers a
-// small policy set and one that is large enough to be indexed.
+// TestDenyPolicyCanMatchHostsCaseSensitively verifies that a DENY policy
+// compares host names case-sensitively after a call to PolicySet.KeepHostCase.
+// Envoy does the same with configuration from an older istiod. The test covers
+// a small policy set and one that is large enough to be indexed.
 func TestDenyPolicyCanMatchHostsCaseSensitively(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		var policies []Policy
@@ -93,8 +94,8 @@ func TestDenyPolicyCanMatchHostsCaseSensitively(t *testing.T) {
 	(*PolicySet)(nil).KeepHostCase() // must accept a nil set
 }
 
-// TestCaseSensitiveHostsInNestedClauses verifies that KeepHostCase also applies
-// to host clauses nested in And, Or and Not.
+// TestCaseSensitiveHostOptionAppliesToNestedClauses verifies that KeepHostCase
+// also applies to host clauses nested in And, Or and Not.
 func TestCaseSensitiveHostOptionAppliesToNestedClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}

@@ -24,10 +24,10 @@ type policyIndexBuilder struct {
 
 	lookupKeyExtractor *policyLookupKeyExtractor
 	pendingIndexes     []*policyLookupIndex
-	// requiredValuesPerIndex[i][j] lists the conditions that are necessary for
-	// member j of indexes[i] to match.
+	// conditionsByIndexAndPolicy[i][j] lists the conditions that are necessary
+	// for member j of indexes[i] to match.
 	conditionsByIndexAndPolicy [][][]indexableCondition
-	// attributeCacheSlots maps each of the extractor's attributes to its index
+	// cacheSlotByAttribute maps each of the extractor's attributes to its index
 	// in PolicySet.indexedRequestAttributes, or to -1 if the attribute is not
 	// indexed.
 	cacheSlotByAttribute []int8
@@ -63,10 +63,10 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 }
 
-// addIndexesToLargeOrClauses builds a lookup index for every [Or] clause in c
-// that has many operands, and replaces that clause with an indexedOrClause. It
-// returns the updated clause. The clause c is modified in place, which is safe
-// because the policy set owns its clauses.
+// buildIndexesForLargeOrClauses builds a lookup index for every [Or] clause in
+// c that has many operands, and replaces that clause with an
+// orClauseWithLookupIndex. It returns the updated clause. The clause c is
+// modified in place, which is safe because the policy set owns its clauses.
 func (b *policyIndexBuilder) buildIndexesForLargeOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
@@ -103,7 +103,7 @@ func (b *policyIndexBuilder) addPendingIndex(
 
 // chooseIndexedAttributes returns the request attributes that the policies test
 // most frequently, up to maxIndexedAttributes. It records the position of each
-// chosen attribute in b.attributeCacheSlots.
+// chosen attribute in b.cacheSlotByAttribute.
 func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute {
 	order := make([]int, len(b.lookupKeyExtractor.attributesSeen))
 	for i := range order {
@@ -125,10 +125,10 @@ func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute
 	return chosen
 }
 
-// A policyBeingIndexed identifies a policy that is being added to a lookup
-// index. It also records which of the policy's conditions the index has already
-// used. The operands of a large [Or] clause are indexed in the same way, and
-// each is treated as a policy.
+// A policyToIndex identifies a policy that is being added to a lookup index. It
+// also records which of the policy's conditions the index has already used. The
+// operands of a large [Or] clause are indexed in the same way, and each is
+// treated as a policy.
 type policyToIndex struct {
 	positionInPolicyList  int32
 	usedConditionsBitmask uint32 // bit mask of conditions already split on
@@ -146,14 +146,14 @@ type policyIndexTreeBuilder struct {
 	*policyLookupIndex
 	cacheSlotByAttribute    []int8
 	conditionsByPolicy      [][]indexableCondition
-	approximateKeyCounts    []uint32 // two hashed rows; see countMinSketchSlots
+	approximateKeyCounts    []uint32 // two hashed rows; see counterSlotsForKeyHash
 	hashToCounterSlotMask   uint32
 	keysLeftBeforeSizeLimit int
 	policyGroupsToSplit     []policyGroupToSplit // groups that still need splitting
 	arenaForPolicyLists     sliceArena[int32]
 }
 
-// An oversizedPolicyGroup is a pending work item of the index builder. It holds
+// A policyGroupToSplit is a pending work item of the index builder. It holds
 // policies that all require the same value, such as the same path, and that are
 // too many to evaluate one by one. The builder will subdivide them by another
 // request attribute. Several values share one group if they lead to the same
@@ -275,7 +275,7 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *policyLo
 
 // countKeyFrequencies counts how many of the given policies require each
 // attribute value, such as the path /api. It stores the counts in
-// w.keyFrequencySketch. Conditions that a higher level of the index tree
+// w.approximateKeyCounts. Conditions that a higher level of the index tree
 // already looks up are not counted.
 func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
 	w.hashToCounterSlotMask = uint32(countMinSketchWidth(w.countKeysInPolicies(candidates))) - 1
@@ -294,8 +294,8 @@ func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex)
 	}
 }
 
-// countMinSketchSlots maps the hash of an index key to two positions in
-// w.keyFrequencySketch. Both counters are incremented for each occurrence of
+// counterSlotsForKeyHash maps the hash of an index key to two positions in
+// w.approximateKeyCounts. Both counters are incremented for each occurrence of
 // the key, and the smaller one estimates the key's frequency (a count-min
 // sketch). Collisions inflate the estimate only if they affect both counters,
 // which is unlikely.
@@ -345,8 +345,8 @@ func firstKeyMatchType(keys []policyLookupKey) keyComparisonKind {
 	return keys[0].matchType
 }
 
-// maxPoliciesSharingAKey returns the highest frequency among keys. A key is an
-// attribute value such as the path /api, and its frequency is the estimated
+// estimateMaxPoliciesPerKey returns the highest frequency among keys. A key is
+// an attribute value such as the path /api, and its frequency is the estimated
 // number of policies that require the value. The result ok is false if any key
 // belongs to a request attribute that is not indexed.
 func (w *policyIndexTreeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
@@ -389,15 +389,15 @@ func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOr
 	}
 }
 
-// finalizeNewPolicyGroups post-processes w.policyGroups[from:] after an index
-// node has been built. Each group lists the policies that require one attribute
-// value, such as one path.
+// compactGroupsAndQueueLargeOnes post-processes w.policyGroups[from:] after an
+// index node has been built. Each group lists the policies that require one
+// attribute value, such as one path.
 //
 // Every list is copied to a slice without spare capacity. A list that is too
 // long to evaluate one by one is also queued, to be subdivided later by another
 // attribute. Identical lists share one queue entry.
 func (w *policyIndexTreeBuilder) compactGroupsAndQueueLargeOnes(from int, candidates []policyToIndex) {
-	same := map[string]int{} // member list to index in oversizedPolicyGroups
+	same := map[string]int{} // member list to index in policyGroupsToSplit
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
 		packed := w.arenaForPolicyLists.alloc(len(g.sortedPolicyIndexes))
@@ -421,9 +421,9 @@ func (w *policyIndexTreeBuilder) compactGroupsAndQueueLargeOnes(from int, candid
 	}
 }
 
-// selectPoliciesByPosition returns the subset of candidates whose
-// evaluationOrder field appears in positions. That field is the policy's index
-// in the full list of policies. Both slices must be sorted by that index.
+// filterPoliciesByListIndex returns the subset of candidates whose
+// positionInPolicyList field appears in positions. That field is the policy's
+// index in the full list of policies. Both slices must be sorted by that index.
 func filterPoliciesByListIndex(candidates []policyToIndex, positions []int32) []policyToIndex {
 	some := make([]policyToIndex, 0, len(positions))
 	for _, position := range positions {

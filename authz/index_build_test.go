@@ -21,7 +21,7 @@ func exactHeaderClause(name string, value int) Clause {
 	return &Header{Name: name, Pattern: Exact(fmt.Sprint(value))}
 }
 
-// TestPolicyIsIndexedByItsMostSelectiveHeader covers policies that test several
+// TestPolicyIsIndexedByItsRarestHeaderValue covers policies that test several
 // headers. It verifies that the index looks up each policy by the header whose
 // value the fewest other policies share.
 //

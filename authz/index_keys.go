@@ -29,23 +29,22 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// A requiredAttributeValues is a necessary condition for a policy clause to
-// match, such as "the method is GET or HEAD". It lists attribute values that
-// the policy index can look up. A request meets the condition if it has at
-// least one of the values. No request meets a condition with an empty list.
+// An indexableCondition is a necessary condition for a policy clause to match,
+// such as "the method is GET or HEAD". It lists attribute values that the
+// policy index can look up. A request meets the condition if it has at least
+// one of the values. No request meets a condition with an empty list.
 type indexableCondition struct {
 	anyOfKeys             []policyLookupKey
-	requestAttributeIndex int32 // common to all keys, or mixedRequestAttributesIndex
+	requestAttributeIndex int32 // common to all keys, or multipleAttributesSentinel
 }
 
 const multipleAttributesSentinel = -1
 
-// maxIndexedRequirementsPerClause is the maximum number of indexable
-// conditions, such as "the method is GET or HEAD", that are extracted from one
-// clause. A limit is needed because a clause can combine any number of
-// conditions. The value is the number of bits in
-// policyBeingIndexed.alreadyIndexedValuesMask. istiod generates at most one
-// condition per field of a rule.
+// maxIndexedConditionsPerClause is the maximum number of indexable conditions,
+// such as "the method is GET or HEAD", that are extracted from one clause. A
+// limit is needed because a clause can combine any number of conditions. The
+// value is the number of bits in policyToIndex.usedConditionsBitmask. istiod
+// generates at most one condition per field of a rule.
 const maxIndexedConditionsPerClause = 32
 
 // A policyLookupKeyExtractor finds the attribute values, such as paths or
@@ -104,14 +103,14 @@ func newIndexableCondition(keys []policyLookupKey) indexableCondition {
 	return indexableCondition{keys, attr}
 }
 
-// valuesRequiredByClause returns necessary conditions for the clause c to
-// match, such as "the path is /a". It returns only conditions that the policy
-// index can check by table lookup, so the result may be empty. A negated clause
+// extractFromClause returns necessary conditions for the clause c to match,
+// such as "the path is /a". It returns only conditions that the policy index
+// can check by table lookup, so the result may be empty. A negated clause
 // yields none, because a table cannot look up "is not /a".
 //
 // The conditions also apply to attributes with several values, such as a
-// repeated header, with either matchCertainty. That is because the index looks
-// up every value that could satisfy a clause; see
+// repeated header, with either ambiguousInputMode. That is because the index
+// looks up every value that could satisfy a clause; see
 // requestAttributeCache.valuesOfAttribute.
 func (x *policyLookupKeyExtractor) extractFromClause(c Clause) []indexableCondition {
 	switch c := c.(type) {
@@ -174,11 +173,11 @@ func (x *policyLookupKeyExtractor) extractFromClause(c Clause) []indexableCondit
 	return nil
 }
 
-// valuesRequiredByAndClause returns necessary conditions, such as "the path is
-// /a", for an [And] clause with the operands parts to match. The result is the
+// extractFromAndClause returns necessary conditions, such as "the path is /a",
+// for an [And] clause with the operands parts to match. The result is the
 // concatenation of the conditions of all operands, truncated to
-// maxIndexedRequirementsPerClause. The policy index uses the conditions as
-// lookup keys.
+// maxIndexedConditionsPerClause. The policy index uses the conditions as lookup
+// keys.
 func (x *policyLookupKeyExtractor) extractFromAndClause(parts []Clause) []indexableCondition {
 	var all []indexableCondition
 	for _, part := range parts {
@@ -192,10 +191,10 @@ func (x *policyLookupKeyExtractor) extractFromAndClause(parts []Clause) []indexa
 	return all[:min(len(all), maxIndexedConditionsPerClause)]
 }
 
-// valuesRequiredByOrClause returns necessary conditions for an [Or] clause to
-// match, which the policy index uses as lookup keys. For example, "GET /a or
-// POST /b" yields two conditions: "the method is GET or POST" and "the path is
-// /a or /b". There is one condition for each attribute that all operands test.
+// extractFromOrClause returns necessary conditions for an [Or] clause to match,
+// which the policy index uses as lookup keys. For example, "GET /a or POST /b"
+// yields two conditions: "the method is GET or POST" and "the path is /a or
+// /b". There is one condition for each attribute that all operands test.
 //
 // The clause has n operands, and the callback part(i) returns the conditions of
 // operand i.
@@ -240,15 +239,14 @@ func hasConditionOnAttribute(conditions []indexableCondition, attr int32) bool {
 	return false
 }
 
-// unionOfOrOperandValues merges the conditions of the operands of an [Or]
+// mergeConditionsOfOrClause merges the conditions of the operands of an [Or]
 // clause into one condition for the policy index. For example, "path is /a" and
 // "path is /b" become "path is /a or /b".
 //
 // parts[i] lists the conditions of operand i, and the most selective one is
 // used. Only conditions on the attribute attr are eligible, unless attr is
-// mixedRequestAttributesIndex. The function returns false if some operand has
-// no eligible condition. An operand that never matches adds nothing to the
-// result.
+// multipleAttributesSentinel. The function returns false if some operand has no
+// eligible condition. An operand that never matches adds nothing to the result.
 func (x *policyLookupKeyExtractor) mergeConditionsOfOrClause(
 	parts [][]indexableCondition, attr int32,
 ) (indexableCondition, bool) {
@@ -312,7 +310,7 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *indexableCondition) in
 	return worst
 }
 
-// requireAttributeValue returns a one-element list with a condition for the
+// newSingleValueCondition returns a one-element list with a condition for the
 // policy index, such as "the path starts with /api". The argument a is the
 // request attribute ("path"), test is the comparison ("starts with"), and text
 // is the value ("/api"). The result is nil if adding a would exceed the limit
@@ -377,10 +375,10 @@ func (x *policyLookupKeyExtractor) extractFromStringPattern(
 	return nil
 }
 
-// requirePrefixOrSuffix returns a condition for the policy index: "the request
-// attribute a starts with text" or "ends with text". The argument test selects
-// between the two. The result is nil if text is empty, because every value
-// would meet the condition.
+// newPrefixOrSuffixCondition returns a condition for the policy index: "the
+// request attribute a starts with text" or "ends with text". The argument test
+// selects between the two. The result is nil if text is empty, because every
+// value would meet the condition.
 func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
 	a indexedRequestAttribute, test keyComparisonKind, text string,
 ) []indexableCondition {
@@ -390,9 +388,9 @@ func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
 	return x.newSingleValueCondition(a, test, text)
 }
 
-// valuesRequiredByGlob returns necessary conditions for the request attribute a
-// to match the wildcard pattern g. The policy index uses them as lookup keys.
-// For example, /api/*.json requires the prefix /api/ and the suffix .json.
+// extractFromGlob returns necessary conditions for the request attribute a to
+// match the wildcard pattern g. The policy index uses them as lookup keys. For
+// example, /api/*.json requires the prefix /api/ and the suffix .json.
 //
 // A pattern for a SPIFFE identity can also require a namespace or a service
 // account. istiod generates such patterns: .*/ns/shop/.* and
@@ -425,10 +423,9 @@ func (x *policyLookupKeyExtractor) extractFromGlob(a indexedRequestAttribute, g 
 	return all
 }
 
-// pathSegmentAfterSubstring returns the first complete path segment after
-// marker in literal. For example, it returns "shop" for the literal
-// "/ns/shop/sa" and the marker "/ns/". It returns false if there is no such
-// segment.
+// findPathSegmentAfter returns the first complete path segment after marker in
+// literal. For example, it returns "shop" for the literal "/ns/shop/sa" and the
+// marker "/ns/". It returns false if there is no such segment.
 //
 // The literal is a fixed part of a wildcard pattern, so a wildcard may continue
 // its last segment. That segment counts as complete only if endsValue is true,
@@ -455,7 +452,7 @@ func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []in
 		x.newPrefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
-// valuesRequiredByMetadataMatch returns lookup keys for the policy index from a
+// extractFromMetadataMatcher returns lookup keys for the policy index from a
 // test on metadata, such as a JWT claim. The keys are the strings that the
 // metadata value must have to pass the test t. The clause m specifies where the
 // value is stored.

@@ -149,8 +149,9 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 	}
 }
 
-// TestIndexSizeThresholds verifies that a set is indexed from six policies on,
-// and that an Or at any depth is indexed from ten alternatives on.
+// TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands verifies that a set is
+// indexed from six policies on, and that an Or at any depth is indexed from ten
+// alternatives on.
 func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {

@@ -15,8 +15,8 @@ type indexedRequestAttribute struct {
 	kind          requestAttributeKind
 	name          string  // lowercase header name or filter state key
 	ipAddressKind Address // for attrIPAddress
-	// metadataLocator is, for attrMetadata, a clause that locates the metadata
-	// value.
+	// clauseWithMetadataPath is, for attrMetadata, a clause that locates the
+	// metadata value.
 	clauseWithMetadataPath *MetadataIs
 }
 
@@ -176,7 +176,7 @@ func (c *requestAttributeCache) loadAttribute(
 	}
 }
 
-// dedupeAndStoreBufferedValues sets v to the request attribute values that were
+// storeUniqueValuesFromBuffer sets v to the request attribute values that were
 // just appended to c.multiValueBuffer, beginning at the index start. It removes
 // duplicates, so that a header line that is repeated a thousand times is looked
 // up once.

@@ -70,8 +70,8 @@ func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Va
 	return v
 }
 
-// matchValueTest reports whether the metadata value v, such as a JWT claim,
-// passes the test t. A nil v means that the value is absent.
+// metadataValuePassesTest reports whether the metadata value v, such as a JWT
+// claim, passes the test t. A nil v means that the value is absent.
 //
 // If v is a list, one matching element is enough, even for a rule that allows
 // requests. That is safe because the token's signer chose the elements of a

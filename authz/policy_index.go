@@ -33,7 +33,7 @@ type policyLookupTable struct {
 	requestAttributeIndex  uint8 // index into PolicySet.indexedRequestAttributes
 	matchType              keyComparisonKind
 	earliestPolicyPosition int32 // lowest member position in the table
-	// maxKeyLength is the length of the longest key in entriesByExactKey.
+	// maxKeyLength is the length of the longest key in policiesByExactValue.
 	// Longer values are not looked up.
 	maxKeyLength int
 
@@ -43,7 +43,7 @@ type policyLookupTable struct {
 	entriesByPort            map[uint16]policyOrGroupIndex // for keyPort
 }
 
-// A policyOrGroupRef refers to the policies that require one attribute value,
+// A policyOrGroupIndex refers to the policies that require one attribute value,
 // such as the path /a. It is the value type of the lookup tables in a policy
 // index.
 //
@@ -53,7 +53,7 @@ type policyLookupTable struct {
 // refer to the clause's operands instead.
 type policyOrGroupIndex int32
 
-// A policiesSharingLookupKey lists the policies that require the same attribute
+// A policyGroupWithSameKey lists the policies that require the same attribute
 // value, such as the same path. A small group is scanned in order. A large
 // group has a child node that subdivides it by another attribute. In the index
 // of an [Or] clause, a group lists the clause's operands instead of policies.
@@ -128,7 +128,7 @@ func (x *policyLookupIndex) scanPoliciesForFirstMatch(
 
 // nthPolicyMatchesRequest reports whether the request matches
 // x.policies[position]. If x indexes an [Or] clause, it tests
-// x.orClauseOperands[position] instead.
+// x.operandsOfIndexedOr[position] instead.
 //
 // The argument r specifies how an operand treats ambiguous attributes, such as
 // a repeated header. A policy has its own setting and ignores r.
@@ -283,9 +283,9 @@ func (x *policyLookupIndex) searchPort(
 	return bestPosition
 }
 
-// An indexedOrClause is an [Or] clause with a lookup index that avoids testing
-// every operand. Compile uses it for clauses with many operands, such as a list
-// of ten thousand principals.
+// An orClauseWithLookupIndex is an [Or] clause with a lookup index that avoids
+// testing every operand. Compile uses it for clauses with many operands, such
+// as a list of ten thousand principals.
 type orClauseWithLookupIndex struct {
 	Or
 	indexOverOperands *policyLookupIndex

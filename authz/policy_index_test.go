@@ -259,10 +259,10 @@ func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
 	return s
 }
 
-// compilePerActionAndOrderedSets compiles the same rules in four ways and
-// returns the four policy sets. In the first three sets, all rules have the
-// action Allow, Deny and Log, respectively. The fourth set is built by
-// CompileOrdered, so each rule keeps its own action and position.
+// compileRulesWithEachAction compiles the same rules in four ways and returns
+// the four policy sets. In the first three sets, all rules have the action
+// Allow, Deny and Log, respectively. The fourth set is built by CompileOrdered,
+// so each rule keeps its own action and position.
 func compileRulesWithEachAction(rules []Rule) []*PolicySet {
 	var policies []Policy
 	for _, r := range rules {

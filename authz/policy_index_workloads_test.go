@@ -13,16 +13,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A policyIndexScenario is a test and benchmark scenario for the policy index.
-// It generates a large policy set and a request. The scenarios differ in which
-// values their policies have in common, such as the path or the principal. Most
-// scenarios would be the worst case for a simpler kind of index.
+// An indexBenchmarkScenario is a test and benchmark scenario for the policy
+// index. It generates a large policy set and a request. The scenarios differ in
+// which values their policies have in common, such as the path or the
+// principal. Most scenarios would be the worst case for a simpler kind of
+// index.
 type indexBenchmarkScenario struct {
 	name         string
 	policyAction authz.Action
-	// nthPermissionAndPrincipal returns the clauses of policy i of n. Policy
-	// n-1 is the only one that matches the request, unless wantNoPolicyToMatch
-	// is set.
+	// buildClausesOfNthPolicy returns the clauses of policy i of n. Policy n-1
+	// is the only one that matches the request, unless wantNoPolicyToMatch is
+	// set.
 	buildClausesOfNthPolicy func(tb testing.TB, i, n int) (permission, principal authz.Clause)
 	buildRequest            func(n int) *authz.Request
 	wantNoPolicyToMatch     bool

@@ -7,7 +7,7 @@ import (
 
 // A prefixOrSuffixTable stores a set of strings (keys) and finds all keys that
 // are prefixes of a given value. For example, /api/v2 matches the keys / and
-// /api. If matchSuffixes is set, the table finds suffixes instead.
+// /api. If isSuffixTable is set, the table finds suffixes instead.
 //
 // The keys are sorted. Each key links to its parent, the longest other key that
 // is its prefix:
@@ -70,9 +70,9 @@ func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
 }
 
 // longestMatch returns the index in p.keys of the longest key that is a prefix
-// of v, or -1 if there is none. If p.matchSuffixes is set, it looks for a
+// of v, or -1 if there is none. If p.isSuffixTable is set, it looks for a
 // suffix instead. To find the shorter matching keys, follow the links in
-// p.parentKeyIndexes from the result.
+// p.parentIndexOfEachKey from the result.
 //
 // The binary search avoids comparing bytes again. If the keys at both ends of
 // the search range start with the same n bytes as v, so does every key between
@@ -97,8 +97,9 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	return i
 }
 
-// countMatchingBytes returns the length of the common prefix (or suffix) of the
-// key text and the value v. The first n bytes are already known to be equal.
+// commonPrefixOrSuffixLen returns the length of the common prefix (or suffix)
+// of the key text and the value v. The first n bytes are already known to be
+// equal.
 func (p *prefixOrSuffixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.isSuffixTable { // the common case

@@ -99,9 +99,9 @@ func containsPolicyExplanation(list []PolicyExplanation, x PolicyExplanation) bo
 	return slices.ContainsFunc(list, func(y PolicyExplanation) bool { return reflect.DeepEqual(x, y) })
 }
 
-// TestAddingPoliciesToChainIsMonotonic verifies that an additional DENY policy
-// never allows more requests, and that an additional ALLOW policy never allows
-// fewer unless it is the first ALLOW policy.
+// TestInChainExtraDenyNeverAllowsAndExtraAllowNeverDenies verifies that an
+// additional DENY policy never allows more requests, and that an additional
+// ALLOW policy never allows fewer unless it is the first ALLOW policy.
 func TestInChainExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 	first := 0
 	checkWithRandomLargePolicySets(t, 500, func(w largePolicySetGenerator) string {

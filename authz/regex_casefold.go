@@ -37,7 +37,7 @@ type regexIgnoreCaseRewriter struct {
 	remainingExpr          string
 	out                    strings.Builder
 	inCaseInsensitiveScope bool   // (?i) is in effect
-	savedIgnoreCaseFlags   []bool // ignoreCaseActive from before each open group
+	savedIgnoreCaseFlags   []bool // inCaseInsensitiveScope from before each open group
 	sawIgnoreCaseFlag      bool   // the expression contains (?i)
 }
 
@@ -114,10 +114,10 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 	return nil
 }
 
-// consumeGroupStart processes the next token of the regular expression, which
-// starts with "(". The token either opens a group, as in "(" and "(?i-s:", or
-// sets flags for the rest of the current group, as in "(?is)". The method
-// tracks whether case-insensitive matching is active.
+// parseGroupOpenOrFlags processes the next token of the regular expression,
+// which starts with "(". The token either opens a group, as in "(" and
+// "(?i-s:", or sets flags for the rest of the current group, as in "(?is)". The
+// method tracks whether case-insensitive matching is active.
 func (f *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
 		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
@@ -149,8 +149,8 @@ func (f *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 	f.remainingExpr = flags[n+1:]
 }
 
-// escapeLen returns the length in bytes of the escape sequence at the start of
-// s.
+// regexEscapeSequenceLen returns the length in bytes of the escape sequence at
+// the start of s.
 func regexEscapeSequenceLen(s string) int {
 	switch c := s[1]; {
 	case (c == 'x' || c == 'p' || c == 'P') && len(s) > 2 && s[2] == '{':

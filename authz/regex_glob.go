@@ -14,8 +14,8 @@ import (
 // expressions match bytes.
 type glob struct {
 	literals []string
-	// minBytesBetweenLiterals[i] is the minimum number of bytes between
-	// literals[i] and literals[i+1].
+	// minBytesPerWildcard[i] is the minimum number of bytes between literals[i]
+	// and literals[i+1].
 	minBytesPerWildcard []int
 }
 

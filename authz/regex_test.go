@@ -93,10 +93,10 @@ func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	}
 }
 
-// TestGlobCountLimit verifies that a regular expression is converted to simple
-// wildcard patterns (globs) only if at most eight patterns are needed. The
-// limit must apply equally to patterns that result from "|", from optional
-// groups, and from combining several groups.
+// TestRegexIsConvertedToAtMostEightGlobs verifies that a regular expression is
+// converted to simple wildcard patterns (globs) only if at most eight patterns
+// are needed. The limit must apply equally to patterns that result from "|",
+// from optional groups, and from combining several groups.
 func TestRegexIsConvertedToAtMostEightGlobs(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
@@ -168,9 +168,9 @@ func TestIgnoreCaseFlagEndsWithGroup(t *testing.T) {
 	}
 }
 
-// TestRegexTokenLengthsMatchGoParser verifies that escapeLen and charClassLen
-// find the same token boundaries as regexp/syntax. In each case, a space marks
-// the end of the first token.
+// TestRegexTokenLengthsMatchGoParser verifies that regexEscapeSequenceLen and
+// charClassLen find the same token boundaries as regexp/syntax. In each case, a
+// space marks the end of the first token.
 func TestRegexTokenLengthsMatchGoParser(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,

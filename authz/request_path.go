@@ -16,10 +16,10 @@ type normalizedRequestPath struct {
 	// path excludes the query and the fragment. It is the value that url_path
 	// and uri_template match.
 	path string
-	// shouldAlsoMatchOriginalPath reports whether the unnormalized Request.Path
-	// is tested as well. It is set if the two differ only in their escaping.
-	// For example, a caller may pass "/a b" where a listener produces "/a%20b",
-	// and policies may use either form.
+	// alsoMatchRawPath reports whether the unnormalized Request.Path is tested
+	// as well. It is set if the two differ only in their escaping. For example,
+	// a caller may pass "/a b" where a listener produces "/a%20b", and policies
+	// may use either form.
 	alsoMatchRawPath bool
 }
 

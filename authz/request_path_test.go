@@ -64,9 +64,10 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 
 func (r *Request) pathWithoutQuery() string { return r.pathFromTarget(r.Path) }
 
-// isAllowedByClause reports whether the request r is allowed by a policy with
-// the action a and the single clause c. The policy set is padded to n policies
-// with others that test unrelated paths. A large n makes the set use its index.
+// singleClausePolicyAllows reports whether the request r is allowed by a policy
+// with the action a and the single clause c. The policy set is padded to n
+// policies with others that test unrelated paths. A large n makes the set use
+// its index.
 func singleClausePolicyAllows(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
@@ -79,10 +80,10 @@ func singleClausePolicyAllows(a Action, c Clause, n int, r *Request) (allowed bo
 	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
 
-// TestIndexFindsPathHeaderPolicies covers a policy set that is large enough to
-// be indexed and that matches on the :path header. The index must find the
-// matching policy whether it names the normalized path or another form that is
-// matched, such as the path as it was sent.
+// TestIndexFindsPoliciesThatMatchOnPathPseudoHeader covers a policy set that is
+// large enough to be indexed and that matches on the :path header. The index
+// must find the matching policy whether it names the normalized path or another
+// form that is matched, such as the path as it was sent.
 func TestIndexFindsPoliciesThatMatchOnPathPseudoHeader(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {

@@ -112,11 +112,11 @@ func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 	return r.Peer != nil && (s.identityFromPeerCertificate || r.FilterState == nil)
 }
 
-// isIdentityUnknown reports whether the client of r has an undetermined
-// identity, as opposed to being anonymous. Policies must then assume that it
-// could be any identity. That is the case if r.PeerUnknown is set or the SPIFFE
-// ID in the client's certificate is ambiguous. The result is irrelevant if the
-// filter state has a [PeerPrincipal].
+// isClientIdentityUndetermined reports whether the client of r has an
+// undetermined identity, as opposed to being anonymous. Policies must then
+// assume that it could be any identity. That is the case if r.PeerUnknown is
+// set or the SPIFFE ID in the client's certificate is ambiguous. The result is
+// irrelevant if the filter state has a [PeerPrincipal].
 func (s *PolicySet) isClientIdentityUndetermined(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown

@@ -97,8 +97,8 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 	}
 }
 
-// countLeafClausesUpToLimit returns the number of leaf clauses in p. It returns
-// false if there are more than limit.
+// countLeafClauses returns the number of leaf clauses in p. It returns false if
+// there are more than limit.
 func (p *compiledPolicy) countLeafClauses(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {

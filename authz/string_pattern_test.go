@@ -269,9 +269,10 @@ func mustRegex(t testing.TB, expr string) Pattern {
 	return p
 }
 
-// TestGlobsMatchLikeRegexp verifies that globs agree with the regexp package.
-// It builds random expressions from the constructs that globs support, and
-// tests them on strings of the same letters so that matches are frequent.
+// TestGlobMatchingAgreesWithRegexpPackage verifies that globs agree with the
+// regexp package. It builds random expressions from the constructs that globs
+// support, and tests them on strings of the same letters so that matches are
+// frequent.
 func TestGlobMatchingAgreesWithRegexpPackage(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}

@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-// A release holds the settings for building one gowaypoint release: its
+// A releaseBuilder holds the settings for building one gowaypoint release: its
 // version, platforms and directories.
 type releaseBuilder struct {
 	checkoutDir string

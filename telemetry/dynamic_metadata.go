@@ -43,7 +43,7 @@ func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
-// authzOrFailureDynamicMetadata returns the contents of the metadata namespace
+// buildMetadataForNamespace returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
 // hasBuiltinMetadataNamespace.
 func (r *Record) buildMetadataForNamespace(namespace string) *structpb.Struct {

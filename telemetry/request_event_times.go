@@ -83,8 +83,7 @@ type Timing struct {
 	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// encodedZeroOffsetFromRequestStart is Record.Start expressed as a
-// RelativeTime.
+// relativeTimeAtRequestStart is Record.Start expressed as a RelativeTime.
 const relativeTimeAtRequestStart RelativeTime = 1
 
 // A Hop is a named time interval in the processing of a request, such as the
@@ -120,7 +119,7 @@ func (r *Record) Hops(yield func(Hop) bool) {
 	}
 }
 
-// commonDurationTimePoints lists the request events, such as DS_RX_BEG, between
+// requestTimingEvents lists the request events, such as DS_RX_BEG, between
 // which the access log operator %COMMON_DURATION% can measure. Some of the
 // names are specific to gowaypoint. Envoy accepts those too, because it treats
 // an unknown name as a time point that a filter may set.

@@ -41,17 +41,17 @@ func (s *Server) FailureLog() *diagnosis.Log { return s.telemetry.failureLog }
 // pools.
 func (s *Server) Clusters() *cluster.Manager { return s.clusters }
 
-// Secrets returns the certificate store.
+// CertificateStore returns the certificate store.
 func (s *Server) CertificateStore() *identity.SecretStore { return s.secrets }
 
-// XDS returns the xDS client that receives configuration from istiod.
+// XDSClient returns the xDS client that receives configuration from istiod.
 func (s *Server) XDSClient() *xdsclient.Client { return s.xds }
 
 // ReopenLogs reopens the access log files. Call it after log rotation.
 func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
-// Tap returns the live feed of completed requests, to which admin clients can
-// subscribe.
+// LiveRequestTap returns the live feed of completed requests, to which admin
+// clients can subscribe.
 func (s *Server) LiveRequestTap() *tap.Tap { return &s.telemetry.liveRequestTap }
 
 // MetricsRegistry returns the metrics registry.

@@ -38,7 +38,7 @@ type bodyBufferingCase struct {
 	// buffersResponse is true if the response body is buffered instead of the
 	// request body.
 	buffersResponse bool
-	// succeedsWhenOutOfMemory is true if requests continue when the memory
+	// wantSuccessAtMemoryLimit is true if requests continue when the memory
 	// budget is exhausted.
 	wantSuccessAtMemoryLimit bool
 }

@@ -26,8 +26,8 @@ type echoSession struct {
 	initialListenerSettings listenerSettings
 }
 
-// A sessionAdmissionResult describes whether a waypoint accepted a new session,
-// and if not, how it ended the session.
+// A sessionOpenResult describes whether a waypoint accepted a new session, and
+// if not, how it ended the session.
 type sessionOpenResult string
 
 const (
@@ -126,8 +126,8 @@ func classifyLocalReply(resp *http.Response) sessionOpenResult {
 	return sessionGotLocalReply
 }
 
-// checkAllowedByEchoing determines whether the waypoint allowed the session s
-// by sending a line on it. If the line is echoed, it returns s and
+// sendLineAndCheckEcho determines whether the waypoint allowed the session s by
+// sending a line on it. If the line is echoed, it returns s and
 // sessionAdmitted. Otherwise it closes s and returns sessionDenied.
 func (s *echoSession) sendLineAndCheckEcho() (*echoSession, sessionOpenResult) {
 	if s.echo() != nil {

@@ -78,8 +78,8 @@ func luaScript(source string) *luav3.Lua {
 	}
 }
 
-// listenerEditAddingUnrelatedRoute returns a function that adds a route to a
-// listener. No request in these tests matches the route.
+// withUnrelatedRouteAdded returns a function that adds a route to a listener.
+// No request in these tests matches the route.
 func withUnrelatedRouteAdded() func(*listenerv3.Listener) {
 	return editHTTPConnManager(newRoutePrepender("/elsewhere", directResponseRoute(http.StatusOK)))
 }
@@ -110,10 +110,10 @@ func waitForReadError(t *testing.T, r io.Reader) {
 	}
 }
 
-// TestPushKeepsResponseOfForwardedRequest verifies that a push does not replace
-// the response to a request that was already forwarded, because the upstream
-// may have acted on the request. For example, a client that got a redirect
-// instead would place its order twice.
+// TestConfigPushDoesNotReplaceUpstreamResponse verifies that a push does not
+// replace the response to a request that was already forwarded, because the
+// upstream may have acted on the request. For example, a client that got a
+// redirect instead would place its order twice.
 func TestConfigPushDoesNotReplaceUpstreamResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
@@ -183,9 +183,9 @@ func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 	}
 }
 
-// TestDenyIsNotDelayedByHungService verifies that rechecking open streams after
-// a push calls no external service. A hung service therefore cannot delay a
-// DENY policy or reset a healthy stream.
+// TestNewDenyPolicyAppliesDespiteHungExternalService verifies that rechecking
+// open streams after a push calls no external service. A hung service therefore
+// cannot delay a DENY policy or reset a healthy stream.
 func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 	streams := 3000
 	if testing.Short() {

@@ -50,8 +50,8 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	return peer.(*telemetry.Peer)
 }
 
-// peerForEndpoint returns the workload behind ep, or nil if it is unknown. It
-// tries these sources in order:
+// findWorkloadForEndpoint returns the workload behind ep, or nil if it is
+// unknown. It tries these sources in order:
 //   - The endpoint's address, unless it belongs to a gateway into another
 //     network.
 //   - The baggage in info, which the endpoint's proxy returned. info may be

@@ -54,7 +54,7 @@ func denyRules(path string) *rbacv3.RBAC {
 		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
-// listenerEditDenyingPath returns a function that modifies a listener so that
+// withDenyPolicyForPath returns a function that modifies a listener so that
 // every HTTP connection manager denies requests for the given path.
 func withDenyPolicyForPath(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
@@ -89,9 +89,8 @@ func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// listenerEditRemovingService returns a function that removes the sample
-// Service from a listener, by replacing the Service's virtual IP with another
-// address.
+// withSampleServiceRemoved returns a function that removes the sample Service
+// from a listener, by replacing the Service's virtual IP with another address.
 func withSampleServiceRemoved(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)

@@ -272,7 +272,7 @@ func (s *Server) collectUnappliedConfigCount(emit promfunc.EmitFunc) {
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
-// maxStaleConfigMetricSeries limits the cardinality of the metric
+// maxStaleResourcesInMetrics limits the cardinality of the metric
 // waypoint_config_behind_seconds. The metric has one time series for each
 // resource whose latest update the proxy has not applied. Without a limit, one
 // misconfiguration could create a series for every Service.

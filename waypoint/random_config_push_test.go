@@ -154,9 +154,9 @@ func (x *configPushSimulation) run() {
 	}
 }
 
-// compareWithFreshProxy starts a second waypoint with the new configuration. It
-// verifies that the clients that connected before the push get the same results
-// as new clients of that waypoint.
+// assertSameResultsAsNewProxy starts a second waypoint with the new
+// configuration. It verifies that the clients that connected before the push
+// get the same results as new clients of that waypoint.
 func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
 	x.pushConfig(fresh, true)
@@ -385,7 +385,7 @@ func (x *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings) 
 	return s
 }
 
-// randomConnectTerminateSettings returns a random configuration for the
+// pickRandomHBONEFeatures returns a random configuration for the
 // connect_terminate listener.
 func (x *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
 	for i := range allFeaturesForHBONEListener {
@@ -434,7 +434,7 @@ func (s listenerSettings) buildHTTPFilterChain(
 	return s.prependNetworkFilters(c)
 }
 
-// buildTCPChain returns a copy of the TCP filter chain template with the
+// buildTCPFilterChain returns a copy of the TCP filter chain template with the
 // network filters of s added.
 func (s listenerSettings) buildTCPFilterChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()

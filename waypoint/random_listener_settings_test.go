@@ -26,8 +26,8 @@ import (
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 )
 
-// A configSupportLevel classifies a listenerSetting by how the waypoint handles
-// it.
+// A configSupportLevel classifies a testListenerFeature by how the waypoint
+// handles it.
 type configSupportLevel uint8
 
 const (
@@ -37,10 +37,10 @@ const (
 	featureInvalid                        // Envoy would also reject it
 )
 
-// A listenerSetting is a filter, route or setting from which the tests build
-// random listener configurations. A network filter applies to both the HTTP
-// port and the TCP port of a test Service. Other features apply only to the
-// HTTP port.
+// A testListenerFeature is a filter, route or setting from which the tests
+// build random listener configurations. A network filter applies to both the
+// HTTP port and the TCP port of a test Service. Other features apply only to
+// the HTTP port.
 type testListenerFeature struct {
 	name                   string
 	supportLevel           configSupportLevel
@@ -49,16 +49,16 @@ type testListenerFeature struct {
 	effectWhenPushed       configChangeEffect
 }
 
-// A pushEffectOnInFlightRequests classifies an element of a random test
-// configuration, such as a filter or policy, by how adding it in a push affects
-// in-flight requests. For example, the element may change access control or
-// rewrite headers.
+// A configChangeEffect classifies an element of a random test configuration,
+// such as a filter or policy, by how adding it in a push affects in-flight
+// requests. For example, the element may change access control or rewrite
+// headers.
 type configChangeEffect uint8
 
 const (
 	effectUnclassified configChangeEffect = iota
 	// effectChangesAccessControl marks a filter that could reject requests.
-	// filterCallCounts counts its calls.
+	// filterCallsPerRequest counts its calls.
 	effectChangesAccessControl
 	effectRewritesHeaders // a filter that changes request headers
 	// effectFailsMatchingRoute marks an unsupported route, which fails closed
@@ -66,7 +66,7 @@ const (
 	effectFailsMatchingRoute
 )
 
-// namesByEffectOnRequests filters the list s of test configuration elements,
+// namesOfFeaturesWithEffect filters the list s of test configuration elements,
 // such as filters and policies. It returns the names of those that have one of
 // the given effects on in-flight requests.
 func (s listenerSettings) namesOfFeaturesWithEffect(effects ...configChangeEffect) (names []string) {
@@ -233,7 +233,7 @@ var allFeaturesForServiceChains = []testListenerFeature{
 	}, nil, effectUnclassified},
 }
 
-// connectTerminateSettings lists the filters and settings that the tests may
+// allFeaturesForHBONEListener lists the filters and settings that the tests may
 // add to the connect_terminate listener, which all tunnels pass through.
 var allFeaturesForHBONEListener = []testListenerFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
@@ -279,8 +279,8 @@ func directResponseRoute(status uint32) *routev3.Route {
 	}
 }
 
-// mustPackAny wraps m in an Any. It panics on error, because the tests pack
-// only known messages.
+// mustMarshalToProtoAny wraps m in an Any. It panics on error, because the
+// tests pack only known messages.
 func mustMarshalToProtoAny(m proto.Message) *anypb.Any {
 	a, err := anypb.New(m)
 	if err != nil {
@@ -335,7 +335,7 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
 }
 
-// headerSettingFilterConfig returns a filter configuration that sets the x-who
+// newHeaderMutationConfig returns a filter configuration that sets the x-who
 // request header to the given value.
 func newHeaderMutationConfig(who string) proto.Message {
 	return &mutationv3.HeaderMutation{
@@ -346,8 +346,8 @@ func newHeaderMutationConfig(who string) proto.Message {
 	}
 }
 
-// callCountingFilterConfig returns the configuration of a Go filter that counts
-// its calls under the given name.
+// newConfigForCallCountingFilter returns the configuration of a Go filter that
+// counts its calls under the given name.
 func newConfigForCallCountingFilter(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: "count", Configuration: mustMarshalToProtoAny(wrapperspb.String(`{"Part": "` + name + `"}`)),

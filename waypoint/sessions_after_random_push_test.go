@@ -15,8 +15,8 @@ import (
 	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// filterCallCounts records how often the counting filters and the authorization
-// service have seen each request, by the request's X-Id header.
+// filterCallsPerRequest records how often the counting filters and the
+// authorization service have seen each request, by the request's X-Id header.
 type filterCallsPerRequest struct {
 	mu          sync.Mutex
 	byRequestID map[string]map[string]int
@@ -50,8 +50,8 @@ func (m *fakeMeshEnvironment) countFilterCalls() *filterCallsPerRequest {
 	return c
 }
 
-// checkPushDidNotRerunFilters returns an error if a configuration push caused
-// an access control filter to run for the already open session s. Each access
+// verifyNoFilterRanAgain returns an error if a configuration push caused an
+// access control filter to run for the already open session s. Each access
 // control filter that existed when s was opened must have run exactly once for
 // s. A filter that was added later must not have run at all.
 func (c *filterCallsPerRequest) verifyNoFilterRanAgain(s *echoSession) error {

@@ -125,11 +125,11 @@ func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bo
 	return s.convertCachedToPublicResource(s.entries[name].lastAcceptedResource), true
 }
 
-// resourceForCallers prepares the cached resource r for returning to a user of
-// the client. For resource types listed in [Config.DigestOnly], the cache
-// stores a SHA-256 digest in Value instead of the resource's bytes. For those
-// types, the result is a copy of r with Value unset. For other types, it is r
-// itself.
+// convertCachedToPublicResource prepares the cached resource r for returning to
+// a user of the client. For resource types listed in [Config.DigestOnly], the
+// cache stores a SHA-256 digest in Value instead of the resource's bytes. For
+// those types, the result is a copy of r with Value unset. For other types, it
+// is r itself.
 func (s *subscription) convertCachedToPublicResource(r *Resource) *Resource {
 	if r == nil || !s.cachesOnlyResourceHashes {
 		return r

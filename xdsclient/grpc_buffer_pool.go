@@ -104,8 +104,7 @@ func newFramePool() *grpcFrameBufferPool {
 //
 // The buffer's capacity is never 0, and reaches to the end of that region. The
 // pool uses the capacity to find a buffer's region and its neighbors (see
-// memBlock.contains and splitContiguousLeadingBuffers). No other code relies on
-// it.
+// memBlock.contains and cutContiguousPrefix). No other code relies on it.
 func (f *grpcFrameBufferPool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -168,7 +167,7 @@ func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []by
 	return b, last, message.Free
 }
 
-// allocateDirectlyAfter returns a buffer for the n bytes of memory directly
+// tryAllocateAdjacentBuffer returns a buffer for the n bytes of memory directly
 // after the slice b, so that the caller can extend b without moving it. It
 // returns nil unless the pool's free space starts at the end of b and has at
 // least n bytes.
@@ -181,8 +180,8 @@ func (f *grpcFrameBufferPool) tryAllocateAdjacentBuffer(b []byte, n int) *[]byte
 	return f.allocate(n)
 }
 
-// splitContiguousLeadingBuffers returns the longest prefix of message that is
-// contiguous in memory, and the remaining buffers.
+// cutContiguousPrefix returns the longest prefix of message that is contiguous
+// in memory, and the remaining buffers.
 func cutContiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) {
 	for i, buffer := range message {
 		part := buffer.ReadOnlyData()

@@ -2,8 +2,8 @@
 
 package xdsclient
 
-// allocOffHeapMemory allocates n bytes on the Go heap. Memory is mapped outside the heap
-// only on Linux, where waypoints run; see framepool_linux.go.
+// allocOffHeapMemory allocates n bytes on the Go heap. Memory is mapped outside
+// the heap only on Linux, where waypoints run; see grpc_buffer_pool_linux.go.
 
 func allocOffHeapMemory(n int) []byte { return make([]byte, n) }
 func freeOffHeapMemory([]byte)        {}

@@ -260,11 +260,10 @@ func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapp
 	}
 }
 
-// forgetAlwaysRejectedResources removes the cache entries of resources that
-// have only ever been rejected. After a reconnect, the client does not list
-// such resources to the server, so the server would never report their removal.
-// If they still exist, the first response on the new stream includes them
-// again.
+// evictNeverAcceptedResources removes the cache entries of resources that have
+// only ever been rejected. After a reconnect, the client does not list such
+// resources to the server, so the server would never report their removal. If
+// they still exist, the first response on the new stream includes them again.
 func (s *subscription) evictNeverAcceptedResources() {
 	for name, e := range s.entries {
 		if e.lastAcceptedResource == nil {
@@ -273,7 +272,7 @@ func (s *subscription) evictNeverAcceptedResources() {
 	}
 }
 
-// resourceOrDigestToCache returns the value to store in the client's cache for
+// convertResourceForCache returns the value to store in the client's cache for
 // the accepted resource r. That is normally r itself. For resource types listed
 // in [Config.DigestOnly], it is a copy in which a SHA-256 digest replaces the
 // resource's bytes, to save memory.

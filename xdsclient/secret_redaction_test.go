@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// TestCleanCallbackKeepsSecretsFromHandlerAndCache verifies that the data that
+// TestRedactedSecretsNeverReachHandlerOrCache verifies that the data that
 // Config.Clean removes reaches neither the handler nor the cache, whether the
 // resource is accepted or rejected. A resource that differs only in that data
 // is treated as unchanged.

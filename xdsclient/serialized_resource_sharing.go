@@ -16,9 +16,8 @@ const (
 	// stored as separate fields in Resource.Fields.
 	largeResourceThresholdBytes = 1 << 20
 	// maxOldFieldsToSearch is the number of the previous version's fields that
-	// storeSharingUnchangedFields searches for a match. If that many
-	// consecutive fields were removed, the fields after them are treated as
-	// new.
+	// setFieldsReusingOldMemory searches for a match. If that many consecutive
+	// fields were removed, the fields after them are treated as new.
 	maxOldFieldsToSearch = 8
 )
 
@@ -75,7 +74,7 @@ func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	}
 }
 
-// A largeResourceAllocation describes the byte array into which a large xDS
+// A resourceBackingArray describes the byte array into which a large xDS
 // resource was copied. The slices in Resource.Fields point into this array, and
 // later versions of the resource may share some of them. A single such slice
 // keeps the whole array from being garbage collected.
@@ -97,7 +96,7 @@ func (r *Resource) copyFields(value []byte) {
 	}
 }
 
-// storeSharingUnchangedFields splits value, a serialized xDS resource, into one
+// setFieldsReusingOldMemory splits value, a serialized xDS resource, into one
 // slice per top-level protobuf field, and stores the slices in r.Fields. A
 // field that also occurs in old, the previous version, reuses the memory of
 // old. Other fields are copied. The search assumes that fields mostly keep

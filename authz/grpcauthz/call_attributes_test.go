@@ -230,8 +230,9 @@ func TestDenialLogContents(t *testing.T) {
 	}
 }
 
-// TestIdentityHintOnlyWhenRelevant verifies that the log record of a denied
-// call suggests setting Options.Identity only if that would help.
+// TestDenialLogSuggestsIdentityOptionOnlyIfItWouldHelp verifies that the log
+// record of a denied call suggests setting Options.Identity only if that would
+// help.
 func TestDenialLogSuggestsIdentityOptionOnlyIfItWouldHelp(t *testing.T) {
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
 	for name, c := range map[string]struct {

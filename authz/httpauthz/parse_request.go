@@ -32,13 +32,13 @@ func badRequestf(format string, args ...any) *requestError {
 // policy evaluation.
 type parsedRequest struct {
 	authzRequest *authz.Request // input to the policies
-	// alternateRequestTargets lists additional request targets that policies
-	// must allow. See pathInterpretations.
+	// otherPathsToAuthorize lists additional request targets that policies must
+	// allow. See ambiguousPathForms.
 	otherPathsToAuthorize []string
 	nextHandlerRequest    *http.Request // passed to the next handler
 }
 
-// requestPerPathInterpretation returns the request as it was sent, followed by
+// buildRequestForEachPathForm returns the request as it was sent, followed by
 // one copy for each other path that a handler might derive from it, such as
 // /a/b for /a%2Fb. The policies must allow all of them.
 func (r *parsedRequest) buildRequestForEachPathForm() []*authz.Request {

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// pathInterpretations holds the paths that a handler might derive from one
+// ambiguousPathForms holds the paths that a handler might derive from one
 // request target.
 //
 // net/http provides the path in both escaped and decoded form. A handler may
@@ -17,19 +17,19 @@ import (
 // Windows), or put the decoded path in a URL for another server, which decodes
 // it again.
 type ambiguousPathForms struct {
-	// resolvedPaths lists the interpretations that refer to a different path
-	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
-	// them as well. They are in the mesh's normalized form.
+	// decodedOrCleanedPaths lists the interpretations that refer to a different
+	// path than the original, such as /a/b for /a%2Fb. Policies must allow each
+	// of them as well. They are in the mesh's normalized form.
 	decodedOrCleanedPaths []string
-	// percentEncodingVariants lists every interpretation in every spelling that
-	// a policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of
-	// them may be denied.
+	// pathsInEveryEncoding lists every interpretation in every spelling that a
+	// policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them
+	// may be denied.
 	pathsInEveryEncoding []string
 }
 
-// maxAmbiguousPathLength is the maximum length in bytes of a path that has more
-// than one interpretation, because each interpretation costs memory. nginx and
-// Apache accept request lines of up to 8 KiB.
+// maxAmbiguousURLPathBytes is the maximum length in bytes of a path that has
+// more than one interpretation, because each interpretation costs memory. nginx
+// and Apache accept request lines of up to 8 KiB.
 const maxAmbiguousURLPathBytes = 8 << 10
 
 // derivePathInterpretations returns the paths that an HTTP handler might derive
@@ -38,7 +38,7 @@ const maxAmbiguousURLPathBytes = 8 << 10
 //
 // The function returns false if a derived path is invalid. It also returns
 // false if the path could be read in several ways and is longer than
-// maxAmbiguousPathLength.
+// maxAmbiguousURLPathBytes.
 func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool) {
 	var r ambiguousPathForms
 	if isUnambiguousPath(normalizedPath) {
@@ -69,9 +69,8 @@ func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool)
 	return r, true
 }
 
-// percentAndQuestionMarkEscaper escapes the characters of a decoded path that
-// would otherwise be read as URL syntax and that pathnorm does not escape
-// itself.
+// decodedPathEscaper escapes the characters of a decoded path that would
+// otherwise be read as URL syntax and that pathnorm does not escape itself.
 var decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
 // isUnambiguousPath reports whether every handler interprets p in the same way.
@@ -91,8 +90,8 @@ func isUnreserved(c byte) bool {
 }
 
 // addEncodingVariants appends several spellings of one path to
-// r.percentEncodingVariants, because a policy might use any of them. The
-// argument text is the decoded path. The spellings are text itself and its
+// r.pathsInEveryEncoding, because a policy might use any of them. The argument
+// text is the decoded path. The spellings are text itself and its
 // percent-encoded forms, such as /a b and /a%20b. A spelling that equals
 // normalizedPath is skipped.
 //

@@ -99,8 +99,8 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// TestOtherPathsListsEachEncodingOnce verifies that Request.OtherPaths lists
-// each path that a handler might derive from the request, in each of its
+// TestEachPercentEncodingOfPathIsListedOnce verifies that Request.OtherPaths
+// lists each path that a handler might derive from the request, in each of its
 // percent-encoded forms, exactly once.
 func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 	for target, want := range map[string][]string{

@@ -262,9 +262,9 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// ensureEnforcedOrShadowRules returns the shadow rules of p if dryRun is set,
-// and the enforced rules otherwise. It creates them with the given action if
-// they are nil.
+// getOrCreateRBACRules returns the shadow rules of p if dryRun is set, and the
+// enforced rules otherwise. It creates them with the given action if they are
+// nil.
 func (p *Pair) getOrCreateRBACRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {

@@ -193,7 +193,7 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	return out
 }
 
-// matcherThatEnablesExtAuthz returns the metadata matcher that enables an
+// newExtAuthzEnabledMatcher returns the metadata matcher that enables an
 // ext_authz filter. It matches if the named RBAC filter matched a policy whose
 // key starts with policyPrefix.
 func newExtAuthzEnabledMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {

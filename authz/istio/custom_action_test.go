@@ -273,8 +273,8 @@ func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	}
 }
 
-// TestEmptyCustomDryRunEnforcesNothing verifies that a dry-run CUSTOM policy
-// whose rules are all dropped produces no enforced rules.
+// TestDryRunCustomPolicyWithNoValidRulesEnforcesNothing verifies that a dry-run
+// CUSTOM policy whose rules are all dropped produces no enforced rules.
 func TestDryRunCustomPolicyWithNoValidRulesEnforcesNothing(t *testing.T) {
 	target := helloworldTarget
 	target.Providers, target.Unvalidated = parseProviders(t,

@@ -23,7 +23,7 @@ const (
 	tcpStatPrefix     = "tcp."
 )
 
-// rbacShadowRulesStatPrefix returns the value for the shadow_rules_stat_prefix
+// statPrefixForDryRunRules returns the value for the shadow_rules_stat_prefix
 // field of Envoy's RBAC filter. istiod uses one prefix for dry-run ALLOW rules
 // and another for dry-run DENY rules. If p has no dry-run rules, the result is
 // the ALLOW prefix, as in istiod.

@@ -197,7 +197,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 	return errs
 }
 
-// deprecatedIncludeHeadersInCheck returns includeHeadersInCheck, the deprecated
+// getLegacyExtAuthzHeaderList returns includeHeadersInCheck, the deprecated
 // predecessor of includeRequestHeadersInCheck. It is used only if the newer
 // field is empty.
 func getLegacyExtAuthzHeaderList(c *httpProvider) []string {

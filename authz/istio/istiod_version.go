@@ -95,10 +95,10 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// includesChangeIntroducedIn reports whether v includes a change that first
-// appeared in the given releases. For a backported fix, pass the first fixed
-// release of each minor version, oldest first. All minor versions after the
-// last one listed include the change.
+// hasChangeFromReleases reports whether v includes a change that first appeared
+// in the given releases. For a backported fix, pass the first fixed release of
+// each minor version, oldest first. All minor versions after the last one
+// listed include the change.
 func (v Version) hasChangeFromReleases(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
@@ -141,10 +141,10 @@ func (v Version) validatesPathTemplatesStrictly() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
 }
 
-// regexEscapesServiceAccountNames reports whether release v escapes service
+// escapesServiceAccountsInRegex reports whether release v escapes service
 // account names when it inserts them into a regular expression
 // (CVE-2026-39350). Namespaces and principals were fixed later; see
-// escapesNamespaceAndPrincipalRegex.
+// escapesIdentitiesInRegex.
 func (v Version) escapesServiceAccountsInRegex() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6),
 		versionFromMinorAndPatch(29, 2))
@@ -174,14 +174,14 @@ func (v Version) supportsSpaceDelimitedClaims() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(28, 0))
 }
 
-// supportsRequiredTokens reports whether a RequestAuthentication may require a
-// token in release v.
+// canRequireJWT reports whether a RequestAuthentication may require a token in
+// release v.
 func (v Version) canRequireJWT() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(32, 0))
 }
 
-// usesSafeKeyOnJWKSFetchFailure reports whether release v replaces a JWKS that
-// it could not fetch with a key whose private key was discarded. In earlier
+// hasUnforgeableFallbackJWKS reports whether release v replaces a JWKS that it
+// could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) hasUnforgeableFallbackJWKS() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5),
@@ -196,14 +196,14 @@ func (v Version) matchesHTTPMethodIgnoringCase() bool {
 		versionFromMinorAndPatch(31, 2))
 }
 
-// matchesHostHeaderIgnoringCase reports whether release v matches conditions on
+// ignoresCaseOfHostHeader reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) ignoresCaseOfHostHeader() bool {
 	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
 }
 
-// usesHBONEClientAsSourceIP reports whether release v matches ipBlocks and
+// readsSourceIPFromHBONEPeer reports whether release v matches ipBlocks and
 // source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
 // releases, an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) readsSourceIPFromHBONEPeer() bool {

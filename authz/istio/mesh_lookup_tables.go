@@ -27,10 +27,9 @@ type meshIndex struct {
 	gatewayCanReachNamespace         map[gatewayNamespacePair]bool
 }
 
-// A gatewayAndNamespaceKey is a cache key for the question "do the
-// namespace-wide ALLOW policies of this namespace allow connections from this
-// gateway?". The results are cached in
-// meshIndex.namespaceAcceptsGatewayTraffic.
+// A gatewayNamespacePair is a cache key for the question "do the namespace-wide
+// ALLOW policies of this namespace allow connections from this gateway?". The
+// results are cached in meshIndex.gatewayCanReachNamespace.
 type gatewayNamespacePair struct {
 	gateway   *Gateway
 	namespace string

@@ -78,8 +78,8 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithS
 	return "targets other resources"
 }
 
-// matchesTargetRef reports whether ref, a targetRef of a policy in the given
-// namespace, refers to the target.
+// isNamedByPolicyTargetRef reports whether ref, a targetRef of a policy in the
+// given namespace, refers to the target.
 func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
 	case "Service", "ServiceEntry":
@@ -99,8 +99,8 @@ func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference
 	return namespace == t.Gateway.Namespace || !t.Version.requiresPolicyInGatewayNamespace()
 }
 
-// searchesNamespaceForPolicies reports whether istiod considers policies from
-// the given namespace when it configures the proxy t. The argument kind is the
+// seesPoliciesFromNamespace reports whether istiod considers policies from the
+// given namespace when it configures the proxy t. The argument kind is the
 // resource kind, such as "AuthorizationPolicy". The result is always true since
 // Istio 1.25. Earlier releases search only some namespaces.
 func (t *Target) seesPoliciesFromNamespace(kind, namespace string) bool {

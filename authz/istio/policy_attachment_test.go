@@ -38,9 +38,10 @@ func TestGatewayClassAttachment(t *testing.T) {
 	}
 }
 
-// TestWorkloadAttachment verifies which policies apply to the pods of a
-// non-waypoint gateway and to ordinary pods. The expected value is "" if the
-// policy applies, and otherwise a substring of the reason.
+// TestWhichPoliciesApplyToGatewayAndApplicationPods verifies which policies
+// apply to the pods of a non-waypoint gateway and to ordinary pods. The
+// expected value is "" if the policy applies, and otherwise a substring of the
+// reason.
 func TestWhichPoliciesApplyToGatewayAndApplicationPods(t *testing.T) {
 	ref := func(kind, name string) *securityv1beta1.AuthorizationPolicy {
 		group := map[string]string{"Gateway": gatewayGroup, "GatewayClass": gatewayGroup}[kind]

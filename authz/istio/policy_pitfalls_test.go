@@ -36,8 +36,8 @@ func newShopMesh(services ...string) *Mesh {
 	return m
 }
 
-// queryEnforcement returns the Enforcement for p in m. It runs the query twice
-// and fails the test if cached state changes the result.
+// analyzeWherePolicyIsEnforced returns the Enforcement for p in m. It runs the
+// query twice and fails the test if cached state changes the result.
 func analyzeWherePolicyIsEnforced(t *testing.T, m *Mesh, p Policy) Enforcement {
 	t.Helper()
 	query := m.Enforcements()
@@ -48,7 +48,7 @@ func analyzeWherePolicyIsEnforced(t *testing.T, m *Mesh, p Policy) Enforcement {
 	return first
 }
 
-// formatPitfalls returns the misconfiguration warnings in e as a
+// formatPolicyWarnings returns the misconfiguration warnings in e as a
 // space-separated list. Each warning is written as its ID, followed by "@" and
 // the policy field if there is one, as in "gateways-too@rules[1].when[0]".
 func formatPolicyWarnings(e Enforcement) string {
@@ -141,11 +141,11 @@ func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 	}
 }
 
-// TestIngressGatewayLockoutIsReportedOnce verifies that a namespace-wide ALLOW
-// policy produces exactly one warning about the namespace's ingress gateway,
-// even if several rules restrict the client's identity. The warning is needed
-// because the policy also applies to the gateway and blocks the gateway's
-// clients.
+// TestAllowPolicyBlockingIngressGatewayWarnsOnce verifies that a namespace-wide
+// ALLOW policy produces exactly one warning about the namespace's ingress
+// gateway, even if several rules restrict the client's identity. The warning is
+// needed because the policy also applies to the gateway and blocks the
+// gateway's clients.
 func TestAllowPolicyBlockingIngressGatewayWarnsOnce(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
@@ -287,10 +287,10 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	}
 }
 
-// TestWaypointAllowedByAnotherPolicy verifies the warning that an ALLOW policy
-// blocks connections from the waypoint to the selected pods. There must be no
-// warning if other policies allow the waypoint to connect to each of those
-// pods.
+// TestNoBlockedWaypointWarningIfAnotherPolicyAllowsIt verifies the warning that
+// an ALLOW policy blocks connections from the waypoint to the selected pods.
+// There must be no warning if other policies allow the waypoint to connect to
+// each of those pods.
 func TestNoBlockedWaypointWarningIfAnotherPolicyAllowsIt(t *testing.T) {
 	cart, db := parsePolicy(t, "shop", cartSelector+", "+waypointSourceRulesYAML),
 		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+waypointSourceRulesYAML)

@@ -99,9 +99,9 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	return f, true
 }
 
-// headerPrincipalBuilder returns a function that builds an Envoy RBAC principal
-// matching one value of a request header. The argument is the header name in
-// square brackets, as in request.headers[name].
+// newHeaderToPrincipalFunc returns a function that builds an Envoy RBAC
+// principal matching one value of a request header. The argument is the header
+// name in square brackets, as in request.headers[name].
 func (t *ruleTranslator) newHeaderToPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
 		name, err := trimEnclosingSquareBrackets(bracketed)

@@ -53,7 +53,7 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 }
 
 // errIstiodDropsRule indicates that istiod drops the whole rule. The reason has
-// already been recorded in ruleTranslator.reasonsIstiodDropsRuleParts.
+// already been recorded in ruleTranslator.reasonsForDroppedParts.
 var errIstiodDropsRule = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error
@@ -183,10 +183,10 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 	return out, nil
 }
 
-// valuesMatcher converts a list of policy values to one Envoy RBAC matcher that
-// succeeds if any value matches. The list is either f.values or f.notValues.
-// The matcher is returned as a one-element slice. Invalid values are dropped,
-// and the slice is empty if no values remain.
+// buildMatcherForAnyValue converts a list of policy values to one Envoy RBAC
+// matcher that succeeds if any value matches. The list is either f.values or
+// f.notValues. The matcher is returned as a one-element slice. Invalid values
+// are dropped, and the slice is empty if no values remain.
 func (f *ruleField[M]) buildMatcherForAnyValue(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
 	if len(values) == 0 {
 		return nil, nil

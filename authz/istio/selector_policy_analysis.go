@@ -66,11 +66,11 @@ func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 	e.warnIfWaypointsIgnorePolicy(covered)
 }
 
-// addGatewayEnforcers adds ingress and egress gateways to the list of proxies
-// that enforce a namespace-wide or mesh-wide policy. Such a policy applies to
-// gateway pods like any other pods. If it is an ALLOW policy that restricts
-// clients, addGatewayEnforcers also adds a warning that the gateway's clients
-// are restricted too.
+// addGatewaysThatEnforcePolicy adds ingress and egress gateways to the list of
+// proxies that enforce a namespace-wide or mesh-wide policy. Such a policy
+// applies to gateway pods like any other pods. If it is an ALLOW policy that
+// restricts clients, addGatewaysThatEnforcePolicy also adds a warning that the
+// gateway's clients are restricted too.
 func (e *policyEnforcementAnalyzer) addGatewaysThatEnforcePolicy() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
@@ -150,8 +150,8 @@ func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workl
 	}
 }
 
-// reportWaypointsIgnoringPolicy adds a warning for each waypoint that is in
-// front of the given workloads but does not enforce the policy. The workloads'
+// warnIfWaypointsIgnorePolicy adds a warning for each waypoint that is in front
+// of the given workloads but does not enforce the policy. The workloads'
 // ztunnels do enforce the policy, so their services appear to be protected.
 // However, those ztunnels see the waypoint as the client, not the original
 // caller.
@@ -243,8 +243,9 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, worklo
 	}
 }
 
-// mayAllowTrafficFromGateway reports whether any rule of the ALLOW policy being
-// analyzed might match a connection from the gateway g to a workload's ztunnel.
+// policyMayAllowGatewayAsClient reports whether any rule of the ALLOW policy
+// being analyzed might match a connection from the gateway g to a workload's
+// ztunnel.
 func (e *policyEnforcementAnalyzer) policyMayAllowGatewayAsClient(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).ruleNeverMatches &&
@@ -252,8 +253,8 @@ func (e *policyEnforcementAnalyzer) policyMayAllowGatewayAsClient(g *Gateway) bo
 	})
 }
 
-// allWorkloadsAcceptGatewayTraffic reports whether g is allowed as a client of
-// every one of workloads, either by this policy or by another ALLOW policy.
+// canGatewayReachAllWorkloads reports whether g is allowed as a client of every
+// one of workloads, either by this policy or by another ALLOW policy.
 func (e *policyEnforcementAnalyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload) bool {
 	if e.policyMayAllowGatewayAsClient(g) {
 		return true
@@ -299,9 +300,9 @@ func (e *policyEnforcementAnalyzer) newAnalyzerForPolicy(p *Policy) *policyEnfor
 	return &policyEnforcementAnalyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
-// isAllowEnforcedOnWorkload reports whether e.policy is an ALLOW policy that
-// the ztunnel or sidecar of the workload w enforces. The policy must not have
-// targetRefs.
+// isActiveAllowPolicyForWorkload reports whether e.policy is an ALLOW policy
+// that the ztunnel or sidecar of the workload w enforces. The policy must not
+// have targetRefs.
 func (e *policyEnforcementAnalyzer) isActiveAllowPolicyForWorkload(w *Workload) bool {
 	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)
 }

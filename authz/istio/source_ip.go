@@ -8,13 +8,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// sourceIPField returns a copy of f with the function that converts IP ranges
-// to Envoy RBAC principals. The policy field f tests the client's IP address.
+// withSourceIPConverter returns a copy of f with the function that converts IP
+// ranges to Envoy RBAC principals. The policy field f tests the client's IP
+// address.
 //
 // The principals test the HBONE tunnel's client address, which is stored in
 // filter state. The peer of the inner connection is not useful, because it is
 // the proxy itself. Older istiod releases test that peer nevertheless, and
-// sourceIPField does the same for them.
+// withSourceIPConverter does the same for them.
 func (t *ruleTranslator) withSourceIPConverter(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.readsSourceIPFromHBONEPeer() {
 		f.buildFieldMatchers = t.buildHBONEClientIPMatchers
@@ -32,9 +33,8 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: c}}, nil
 }
 
-// rbacPrincipalsForHBONEClientIP converts the IP ranges in f.values and
-// f.notValues to Envoy RBAC principals that test the client address of the
-// HBONE tunnel.
+// buildHBONEClientIPMatchers converts the IP ranges in f.values and f.notValues
+// to Envoy RBAC principals that test the client address of the HBONE tunnel.
 //
 // The address is read from filter state and may be missing. Envoy's matcher
 // then never matches, even if it is inverted. The principals are written to

@@ -94,7 +94,7 @@ func (e *policyEnforcementAnalyzer) reportMissingTarget(o Object, path string, k
 	e.addMisconfigurationWarning(kind, path+".name", o)
 }
 
-// analyzePolicyForWholeWaypoint analyzes a policy that applies to all traffic
+// analyzeWaypointWidePolicy analyzes a policy that applies to all traffic
 // through the waypoint g.
 func (e *policyEnforcementAnalyzer) analyzeWaypointWidePolicy(g *Gateway) {
 	if g.For == "none" {
@@ -241,8 +241,8 @@ func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway)
 	return some
 }
 
-// allowPoliciesLimitWorkloadAccess reports whether ALLOW policies restrict
-// which clients may connect to the workload w. The result is cached.
+// isWorkloadGuardedByAllowPolicy reports whether ALLOW policies restrict which
+// clients may connect to the workload w. The result is cached.
 func (e *policyEnforcementAnalyzer) isWorkloadGuardedByAllowPolicy(w *Workload) bool {
 	closed, known := e.mesh.workloadIsRestrictedCache[w]
 	if known {

@@ -40,8 +40,9 @@ func SelectsNobody(s *typev1beta1.WorkloadSelector) bool { return s != nil && s.
 // isZtunnel reports whether the target is the ztunnel of an ambient workload.
 func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode == Ambient }
 
-// workloadExclusionReason returns the reason why p, a policy in namespace, does
-// not apply to the proxy of t.Workload. It returns "" if the policy applies.
+// explainWhyPolicySkipsWorkload returns the reason why p, a policy in
+// namespace, does not apply to the proxy of t.Workload. It returns "" if the
+// policy applies.
 func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p policyWithSelectorOrTargetRefs) string {
 	switch {
 	case len(targetRefs(p)) > 0:
@@ -54,7 +55,7 @@ func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p policyWithSel
 	return ""
 }
 
-// reasonPolicyNotSentToZtunnel returns the reason why istiod does not send p to
+// explainWhyNotSentToZtunnel returns the reason why istiod does not send p to
 // ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
 func (t *Target) explainWhyNotSentToZtunnel(p *Policy) string {
 	if !t.isZtunnel() {

@@ -16,16 +16,16 @@ import (
 // alternative of every clause to match, and an alternative that has become
 // empty matches nothing.
 
-// A ztunnelRuleCompatibility describes how a rule changes when istiod converts
-// it for ztunnel.
+// A ztunnelRuleConversionResult describes how a rule changes when istiod
+// converts it for ztunnel.
 type ztunnelRuleConversionResult struct {
 	// unsupportedL7Fields lists the fields that require HTTP. istiod drops an
 	// ALLOW rule that has any.
 	unsupportedL7Fields []string
-	// fieldsIstiodSilentlyDrops lists the fields that istiod drops without a
+	// silentlyDroppedFields lists the fields that istiod drops without a
 	// warning.
 	silentlyDroppedFields []string
-	// matchesNoConnection reports whether the remainder of the rule matches no
+	// ruleNeverMatches reports whether the remainder of the rule matches no
 	// connection.
 	ruleNeverMatches bool
 }
@@ -211,10 +211,10 @@ func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g
 	})
 }
 
-// A peerSeenByZtunnel is the client of a connection as ztunnel sees it.
+// A ztunnelClientInfo is the client of a connection as ztunnel sees it.
 type ztunnelClientInfo struct {
 	namespace, serviceAccount      string
-	defaultServiceAccountNamespace string // default namespace for serviceAccounts
+	defaultServiceAccountNamespace string // default namespace for supportsServiceAccounts
 	assumeIPRangesMatch            bool
 }
 

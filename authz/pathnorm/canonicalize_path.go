@@ -159,8 +159,8 @@ func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
 	return slices.Insert(out, percentIndex+1, '2', '5')
 }
 
-// leadingDotLen returns the length of a leading "." or "%2e" in s, or 0 if
-// there is none.
+// lenOfPlainOrEscapedDotPrefix returns the length of a leading "." or "%2e" in
+// s, or 0 if there is none.
 func lenOfPlainOrEscapedDotPrefix(s string) int {
 	switch {
 	case s != "" && s[0] == '.':

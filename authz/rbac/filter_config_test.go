@@ -170,9 +170,9 @@ func errorOnlyIfFilterIsNil(f *Filter, err error) error {
 	return err
 }
 
-// TestUnknownFieldsAreRejected verifies that an unknown field is rejected at
-// any depth, including inside extensions, because a field from a newer API may
-// be a condition.
+// TestUnknownProtoFieldsAreRejectedAtAnyDepth verifies that an unknown field is
+// rejected at any depth, including inside extensions, because a field from a
+// newer API may be a condition.
 func TestUnknownProtoFieldsAreRejectedAtAnyDepth(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{},
 		`{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [

@@ -171,7 +171,7 @@ func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionCon
 	return nil
 }
 
-// denyIfInputUnavailable appends a rule that denies requests without the
+// addDenyRuleForMissingInput appends a rule that denies requests without the
 // attribute that a matcher tests, such as a client certificate. The rule
 // imitates Envoy, which stops evaluating the matcher tree for such requests. It
 // has no name.
@@ -192,9 +192,9 @@ func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []
 		}})
 }
 
-// concatClauses returns a new slice with the conditions in path followed by the
-// additional conditions more. It copies path, because each branch of a matcher
-// tree extends it differently.
+// copyAndAppendClauses returns a new slice with the conditions in path followed
+// by the additional conditions more. It copies path, because each branch of a
+// matcher tree extends it differently.
 func copyAndAppendClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

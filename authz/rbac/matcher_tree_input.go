@@ -19,22 +19,21 @@ import (
 // A matcherTreeDataInput is a request attribute that a matcher tree tests. Its
 // functions build clauses on that attribute.
 type matcherTreeDataInput struct {
-	// clauseMatchingPattern returns a clause that matches if the attribute is
+	// buildPatternMatchClause returns a clause that matches if the attribute is
 	// present and matches the pattern. It is nil if the attribute is not a
 	// string.
 	buildPatternMatchClause func(authz.Pattern) authz.Clause
-	// clauseMatchingExactValue returns a clause that matches if the attribute
-	// is present and equals the string.
+	// buildExactMatchClause returns a clause that matches if the attribute is
+	// present and equals the string.
 	buildExactMatchClause func(string) authz.Clause
-	// buildIPRangesClause returns a clause that matches if the attribute is
+	// buildCIDRMatchClause returns a clause that matches if the attribute is
 	// present and is an IP address in one of the ranges.
 	buildCIDRMatchClause func(...netip.Prefix) authz.Clause
-	// buildMetadataClause returns the clause for a metadata input matcher. It
-	// is nil for all inputs except dynamic metadata.
+	// buildMetadataMatchClause returns the clause for a metadata input matcher.
+	// It is nil for all inputs except dynamic metadata.
 	buildMetadataMatchClause func(*metadatav3.Metadata) (authz.Clause, error)
-	// dataNotAvailableCondition matches the requests for which Envoy has no
-	// data for this input and aborts the search. It is nil if that never
-	// happens.
+	// clauseForMissingInput matches the requests for which Envoy has no data
+	// for this input and aborts the search. It is nil if that never happens.
 	clauseForMissingInput authz.Clause
 }
 

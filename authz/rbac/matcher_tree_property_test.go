@@ -229,8 +229,8 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
 
-// A requestWithoutRepeatedHeaders is a request in which every attribute has a
-// single value. A nil field is absent.
+// A unambiguousTestRequest is a request in which every attribute has a single
+// value. A nil field is absent.
 type unambiguousTestRequest struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string
 	usesTLS                                  bool
@@ -260,8 +260,8 @@ func (p unambiguousTestRequest) toAuthzRequest() *authz.Request {
 	return u.toAuthzRequest()
 }
 
-// A requestWithAmbiguousAttributes is a request whose headers may have any
-// number of values and whose address may be unknown.
+// An ambiguousTestRequest is a request whose headers may have any number of
+// values and whose address may be unknown.
 type ambiguousTestRequest struct {
 	headerXValues, headerYValues []string
 	sourceIP, sni, uriSANs       *string
@@ -306,7 +306,7 @@ func (u ambiguousTestRequest) toAuthzRequest() *authz.Request {
 	return r
 }
 
-// singleValuedInterpretations expands u into all combinations of one value per
+// expandToUnambiguousRequests expands u into all combinations of one value per
 // header and one source address. A repeated header contributes each of its
 // values and their comma-joined form. An unknown address contributes several
 // sample addresses, and also no address, which is how Envoy treats it.
@@ -349,9 +349,9 @@ const (
 	resultInputUnavailable
 )
 
-// evalMatcher is the reference implementation of Envoy's matcher tree
-// traversal. It evaluates the tree m for the request p, and returns the name
-// and type (such as ALLOW) of the selected RBAC action. The result r
+// evaluateMatcherLikeEnvoy is the reference implementation of Envoy's matcher
+// tree traversal. It evaluates the tree m for the request p, and returns the
+// name and type (such as ALLOW) of the selected RBAC action. The result r
 // distinguishes a match, no match, and a request that lacks tested data.
 func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 	m *xdsmatcherv3.Matcher,
@@ -379,7 +379,7 @@ func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 	return "", 0, resultNoMatch
 }
 
-// matcherBranchesEnvoyWouldTry returns the branches (OnMatch messages) of the
+// findApplicableMatcherBranches returns the branches (OnMatch messages) of the
 // matcher m that apply to the request p. They are in the order in which Envoy
 // tries them, ending with on_no_match.
 //
@@ -527,10 +527,10 @@ func (p unambiguousTestRequest) evaluateMatcherPredicate(
 	return resultNoMatch
 }
 
-// inputValue returns the attribute of the request p that the matcher input ext
-// selects, such as a header or the source IP. The value is nil if the attribute
-// is absent, as for a missing header. The result ok is false if Envoy would
-// report the data as unavailable and stop evaluating the matcher tree.
+// valueForMatcherInput returns the attribute of the request p that the matcher
+// input ext selects, such as a header or the source IP. The value is nil if the
+// attribute is absent, as for a missing header. The result ok is false if Envoy
+// would report the data as unavailable and stop evaluating the matcher tree.
 func (p unambiguousTestRequest) valueForMatcherInput(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {

@@ -22,8 +22,8 @@ func matcherTreeYAML(input, kind string) string {
 	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
 }
 
-// matcherYAMLThatAllowsIf returns the YAML of a matcher that allows a request
-// if the given input satisfies the condition in the argument test.
+// buildAllowMatcherYAML returns the YAML of a matcher that allows a request if
+// the given input satisfies the condition in the argument test.
 func buildAllowMatcherYAML(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
 		`}}, ` + test + `}}, on_match: ` + allowActionYAML + `}]}}`

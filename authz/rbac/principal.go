@@ -108,8 +108,8 @@ func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 	return in
 }
 
-// isTunnelPeerMatcher reports whether p matches the address of the tunnel's
-// client in filter state.
+// principalTestsHBONEClientIP reports whether p matches the address of the
+// tunnel's client in filter state.
 func principalTestsHBONEClientIP(p *rbacv3.Principal) bool {
 	return p.GetFilterState().GetKey() == authz.PeerDirectRemoteIP && p.GetFilterState().GetAddressMatch() != nil
 }

@@ -52,7 +52,7 @@ var ignoredRBACProtoFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// protoFieldsSometimesWithoutEffect lists the RBAC protobuf fields that have no
+// conditionallyIgnoredRBACFields lists the RBAC protobuf fields that have no
 // effect in some configurations. For example, the field rules is ignored if a
 // matcher is also set. The key is the field's full name, and the value
 // describes when it is ignored.
@@ -190,7 +190,7 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	return []any{f, enforced, shadow}, err
 }
 
-// A protoWithOneFieldCleared is a copy of a message in which one field has been
+// A mutatedProtoCopy is a copy of a message in which one field has been
 // cleared.
 type mutatedProtoCopy struct {
 	clearedFieldName         string
@@ -198,7 +198,7 @@ type mutatedProtoCopy struct {
 	enumValuesOfClearedField []string // enum values that the field had
 }
 
-// copiesWithOneFieldCleared returns one copy of m for every field that is set
+// cloneProtoClearingEachField returns one copy of m for every field that is set
 // in it, at any depth. In each copy, that field is cleared.
 func cloneProtoClearingEachField(m protoreflect.Message) []mutatedProtoCopy {
 	if packed, ok := m.Interface().(*anypb.Any); ok {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// surelyHasNoUnknownProtoFields reports whether rules certainly has no unknown
+// passesFastUnknownFieldCheck reports whether rules certainly has no unknown
 // fields. It traverses the messages that istiod generates without using
 // reflection, which would take most of the compile time for 100,000 policies.
 // It returns false for any other message. A false result is inconclusive, and

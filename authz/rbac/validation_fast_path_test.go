@@ -46,8 +46,9 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 	}
 }
 
-// TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
-// every message that passesFastUnknownFieldCheck traverses.
+// TestValidationFastPathDetectsUnknownProtoFields verifies that an unknown
+// field is detected in every message that passesFastUnknownFieldCheck
+// traverses.
 func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [

@@ -19,8 +19,7 @@ import (
 // field is a scalar. Fields are named as they are in YAML.
 type apiSchema map[string]map[string]string
 
-// specProtoNameByResourceKind maps each kind of resource to the message of its
-// spec.
+// kindToProtoMessageName maps each kind of resource to the message of its spec.
 type kindToProtoMessageName map[string]string
 
 // loadAPI returns the fields of the Istio and Gateway API messages, and the

@@ -93,8 +93,8 @@ var (
 	placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
 )
 
-// fieldsOfFixture returns the Istio and Gateway API fields that are used in the
-// manifests of the named test fixture.
+// collectAPIFieldsUsedByFixture returns the Istio and Gateway API fields that
+// are used in the manifests of the named test fixture.
 func collectAPIFieldsUsedByFixture(t *testing.T, a apiSchema, kinds kindToProtoMessageName, name string) map[string]bool {
 	found := map[string]bool{}
 	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../fake/testdata/"+name+".txt"), -1)[1:] {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// TargetToleranceFraction is the fraction by which a benchmark result may miss
-// its performance target when the check allows slack. Short runs use this
+// AllowedTargetMissFraction is the fraction by which a benchmark result may
+// miss its performance target when the check allows slack. Short runs use this
 // tolerance because they may take place on any machine.
 const AllowedTargetMissFraction = 1.0 / 3
 
@@ -27,7 +27,7 @@ type TargetOutcome struct {
 	// is none, or if the target is not a ratio to Envoy.
 	FloorMeasurement float64
 	// TargetMet reports whether the target was met. MetWithinTolerance reports
-	// whether it was met or missed by at most TargetToleranceFraction.
+	// whether it was met or missed by at most AllowedTargetMissFraction.
 	TargetMet, MetWithinTolerance bool
 }
 
@@ -61,8 +61,8 @@ func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bo
 	return t.computeValue(r, proxyName)
 }
 
-// saturationInvalidates reports whether t is a latency target whose value for
-// the named proxy would depend on a saturated proxy.
+// isLatencyInvalidDueToOverload reports whether t is a latency target whose
+// value for the named proxy would depend on a saturated proxy.
 func (r *Report) isLatencyInvalidDueToOverload(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
 		return r.wasProxyOverloaded(scenarioName, proxyName) || t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)

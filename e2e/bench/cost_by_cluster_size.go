@@ -11,18 +11,19 @@ import (
 	"strings"
 )
 
-// CostScaling records the cost of an operation at 1%, 10% and 100% of a size
-// that is ten times that of a typical cluster. The costs are measured by Go
-// benchmarks in the affected packages, as CPU time if the benchmark reports it
-// and as wall-clock time otherwise. The lowest result of several runs is used.
+// ScalabilityResult records the cost of an operation at 1%, 10% and 100% of a
+// size that is ten times that of a typical cluster. The costs are measured by
+// Go benchmarks in the affected packages, as CPU time if the benchmark reports
+// it and as wall-clock time otherwise. The lowest result of several runs is
+// used.
 type ScalabilityResult struct {
 	Description      string     `json:"what"`
-	CostUnit         string     `json:"unit"` // unit of CostBySize, as in Go benchmarks
+	CostUnit         string     `json:"unit"` // unit of CostPerInputSize, as in Go benchmarks
 	InputSizes       [3]int     `json:"sizes"`
 	CostPerInputSize [3]float64 `json:"cost"`
 }
 
-// A costScalingBenchmark identifies a Go benchmark that shows how the cost of
+// A scalabilityBenchmark identifies a Go benchmark that shows how the cost of
 // one operation grows with its input size. The names of its sub-benchmarks end
 // in the input size.
 type scalabilityBenchmark struct {
@@ -58,14 +59,14 @@ func costScalingBenchmarks() []scalabilityBenchmark {
 }
 
 // maxGrowthFactor is the highest acceptable value of
-// [CostScaling.GrowthFactor]. Data that no longer fits in the CPU caches costs
-// two to three times as much for that reason alone, whereas quadratic growth
-// has a factor of 10.
+// [ScalabilityResult.GrowthRelativeToLinear]. Data that no longer fits in the
+// CPU caches costs two to three times as much for that reason alone, whereas
+// quadratic growth has a factor of 10.
 const maxGrowthFactor = 3
 
-// GrowthFactor returns the increase in cost between the two largest sizes,
-// divided by the increase in size. A factor of 1 is linear growth, and 0.1 is
-// constant cost.
+// GrowthRelativeToLinear returns the increase in cost between the two largest
+// sizes, divided by the increase in size. A factor of 1 is linear growth, and
+// 0.1 is constant cost.
 func (g *ScalabilityResult) GrowthRelativeToLinear() float64 {
 	return ratio(g.CostPerInputSize[2], g.CostPerInputSize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
 }
@@ -103,8 +104,8 @@ func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, 
 var benchmarkLineRegexp = regexp.MustCompile(
 	`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
 
-// parseOutput extracts the results of l from the output of go test -bench. It
-// uses the lowest cost reported for each size.
+// parseGoBenchOutput extracts the results of l from the output of go test
+// -bench. It uses the lowest cost reported for each size.
 func (l scalabilityBenchmark) parseGoBenchOutput(text []byte) (ScalabilityResult, error) {
 	g := ScalabilityResult{Description: l.description, CostUnit: l.unit}
 	cost := map[int]float64{}
@@ -141,8 +142,8 @@ func (l scalabilityBenchmark) parseGoBenchOutput(text []byte) (ScalabilityResult
 }
 
 // checkCostScaling returns a failure message for each measured operation whose
-// cost grows too fast with its input size, that is, whose GrowthFactor exceeds
-// maxGrowthFactor.
+// cost grows too fast with its input size, that is, whose
+// GrowthRelativeToLinear exceeds maxGrowthFactor.
 func (r *Report) checkCostScaling() []string {
 	var failures []string
 	for _, g := range r.ScalabilityResults {

@@ -15,8 +15,9 @@ BenchmarkPickByWeight/random/10000  	    1	  5050 ns/op
 PASS
 `
 
-// TestGrowth verifies that the lowest cost for each size is parsed from Go
-// benchmark output, and that quadratic growth fails the check.
+// TestBenchmarkCostsAreParsedAndQuadraticGrowthFails verifies that the lowest
+// cost for each size is parsed from Go benchmark output, and that quadratic
+// growth fails the check.
 func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	l := scalabilityBenchmark{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
 	g, err := l.parseGoBenchOutput([]byte(benchmarkOutput))

@@ -48,8 +48,9 @@ func DescribeCurrentMachine() Machine {
 	return m
 }
 
-// describeLoad returns a sentence that explains the load average. A machine
-// counts as quiet if other processes used at most a quarter of its CPUs.
+// describeLoadAverage returns a sentence that explains the load average. A
+// machine counts as quiet if other processes used at most a quarter of its
+// CPUs.
 func (m Machine) describeLoadAverage() string {
 	load, err := strconv.ParseFloat(m.LoadAverage, 64)
 	if err != nil {

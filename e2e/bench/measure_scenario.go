@@ -148,7 +148,7 @@ type scenarioRun struct {
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
 	sharesCPUsWithLoadGenerator bool  // the load also runs on some of proxyCPUs
 	proxy                       proxyproc.Proxy
-	proxyOnlyCopiesBytes        bool // see [proxyproc.ProxyKind.IsRelay]
+	proxyOnlyCopiesBytes        bool // see [proxyproc.ProxyKind.OnlyCopiesBytes]
 	target                      load.Target
 	request                     *load.Request
 	conns                       []*load.HBONEConn

@@ -76,8 +76,8 @@ func TestScenariosWithHAProxy(t *testing.T) {
 	}
 }
 
-// measureBriefly measures the scenario for a fraction of a second, or longer on
-// a busy machine, and verifies that the sample has the common fields.
+// runShortMeasurement measures the scenario for a fraction of a second, or
+// longer on a busy machine, and verifies that the sample has the common fields.
 func runShortMeasurement(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scenario Scenario) *Sample {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

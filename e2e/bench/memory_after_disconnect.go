@@ -51,8 +51,8 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKin
 	return g, err
 }
 
-// openAndCloseTunnels opens the given number of tunnels, sends one request on
-// each, leaves them idle for a while, and then closes their connections.
+// openUseAndCloseTunnels opens the given number of tunnels, sends one request
+// on each, leaves them idle for a while, and then closes their connections.
 func (s *scenarioRun) openUseAndCloseTunnels(ctx context.Context, tunnels int) error {
 	const tunnelsPerConn = 99
 	if _, err := s.openTunnels(ctx, tunnels/tunnelsPerConn, tunnelsPerConn); err != nil {

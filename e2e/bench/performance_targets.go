@@ -19,7 +19,7 @@ type PerformanceTarget struct {
 	// the same run. Results that depend on the machine use such ratios.
 	RelativeToEnvoy bool
 	// NeedsSustainedRate marks a latency target. It has no value if a proxy
-	// that it depends on is saturated; see [Sample.Saturated].
+	// that it depends on is saturated; see [Sample.IsProxyOverloaded].
 	NeedsSustainedRate bool
 	// NotEnforcedWithSlack marks a value that varies too much between rounds to
 	// be checked in a short run.
@@ -28,8 +28,8 @@ type PerformanceTarget struct {
 	computeValue computeTargetMetricFunc
 }
 
-// A targetValueFunc computes the value of a performance target for the named
-// proxy. It returns false if the report lacks the necessary samples.
+// A computeTargetMetricFunc computes the value of a performance target for the
+// named proxy. It returns false if the report lacks the necessary samples.
 type computeTargetMetricFunc func(r *Report, proxyName string) (float64, bool)
 
 // These are the values of [PerformanceTarget.Unit].
@@ -109,8 +109,8 @@ func PerformanceTargets() []PerformanceTarget {
 	}
 }
 
-// envoyRatioTarget returns a target that limits m to a fraction of Envoy's
-// value.
+// newTargetRelativeToEnvoy returns a target that limits m to a fraction of
+// Envoy's value.
 func newTargetRelativeToEnvoy(description, scenarioName string, m metric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
@@ -118,7 +118,7 @@ func newTargetRelativeToEnvoy(description, scenarioName string, m metric, limit 
 	}
 }
 
-// maximumTarget returns a target that limits the median of m.
+// newUpperLimitTarget returns a target that limits the median of m.
 func newUpperLimitTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
@@ -142,8 +142,8 @@ func ratioToEnvoy(scenarioName string, m metric) computeTargetMetricFunc {
 	}
 }
 
-// scenarioRatio computes a proxy's value of m in one scenario divided by its
-// value in a baseline scenario.
+// newRatioToBaselineFunc computes a proxy's value of m in one scenario divided
+// by its value in a baseline scenario.
 func newRatioToBaselineFunc(scenarioName, baselineName string, m metric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
 		v := medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName), m)

@@ -150,8 +150,8 @@ func (r *Report) writeChartPanel(b *strings.Builder, left int, title string, q p
 	b.WriteString("</g>\n")
 }
 
-// axisStep returns a round distance between grid lines that divides an axis
-// from 0 to highest into at most five steps.
+// chooseGridLineSpacing returns a round distance between grid lines that
+// divides an axis from 0 to highest into at most five steps.
 func chooseGridLineSpacing(highest float64) float64 {
 	if highest <= 0 {
 		return 1

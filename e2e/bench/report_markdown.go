@@ -36,15 +36,15 @@ floor is HAProxy as a plain TLS relay for the same bytes, which shows what the k
 	return err
 }
 
-// A headline is one row of the table at the top of the report.
+// A summaryTableRow is one row of the table at the top of the report.
 type summaryTableRow struct {
 	label, measurement, scenarioName string
 	metricAndFormat                  printableMetric
 	unitLabel                        string
 }
 
-// headlines returns the rows of the table at the top of the report. README.md
-// repeats the first columns of some of them.
+// summaryTableRows returns the rows of the table at the top of the report.
+// README.md repeats the first columns of some of them.
 func summaryTableRows() []summaryTableRow {
 	const fullLoad, lowLoad = "Full load, 396 concurrent requests", "Low load, 2,000 requests/s"
 	const cpuPerRequest = "CPU per request"

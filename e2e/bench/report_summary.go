@@ -52,7 +52,7 @@ type Summary struct {
 	// MemoryRatioToReference compares resident memory, or its peak in scenarios
 	// that measure body throughput.
 	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
-	// CPURatioToFloor is the CPU time relative to that of the HAProxy relay.
+	// CPURatioToHAProxy is the CPU time relative to that of the HAProxy relay.
 	CPURatioToHAProxy float64 `json:"cpu_ratio_to_floor,omitempty"`
 }
 
@@ -134,14 +134,14 @@ func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
 }
 
-// proxyRatio returns the named proxy's value of m divided by that of
-// otherProxy, or 0 if either was not measured.
+// metricRatioBetweenProxies returns the named proxy's value of m divided by
+// that of otherProxy, or 0 if either was not measured.
 func (r *Report) metricRatioBetweenProxies(scenarioName, proxyName, otherProxy string, m metric) float64 {
 	return medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(scenarioName, otherProxy), m)
 }
 
-// saturated applies [Sample.Saturated] to the medians of one scenario and
-// proxy.
+// wasProxyOverloaded applies [Sample.IsProxyOverloaded] to the medians of one
+// scenario and proxy.
 func (r *Report) wasProxyOverloaded(scenarioName, proxyName string) bool {
 	samples := r.samplesOf(scenarioName, proxyName)
 	if len(samples) == 0 {

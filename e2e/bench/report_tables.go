@@ -13,15 +13,16 @@ const (
 	saturatedValue = "saturated"
 )
 
-// A quantity is a metric together with the rules for printing it.
+// A printableMetric is a metric together with the rules for printing it.
 type printableMetric struct {
 	valueFromSample metric
 	decimalPlaces   int
-	// isLatency hides the values of a saturated proxy.
+	// hideIfProxyOverloaded hides the values of a saturated proxy.
 	hideIfProxyOverloaded bool
 }
 
-// latency returns the quantity for a latency metric in milliseconds.
+// newPrintableLatency returns the quantity for a latency metric in
+// milliseconds.
 func newPrintableLatency(m metric) printableMetric {
 	return printableMetric{valueFromSample: m, decimalPlaces: 2, hideIfProxyOverloaded: true}
 }

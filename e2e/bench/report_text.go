@@ -32,8 +32,8 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 	return nil
 }
 
-// A textCell is one cell of the plain-text table, with the header of its
-// column.
+// A plainTextTableCell is one cell of the plain-text table, with the header of
+// its column.
 type plainTextTableCell struct{ header, text string }
 
 func textTableCells(s Summary) []plainTextTableCell {

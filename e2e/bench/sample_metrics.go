@@ -18,8 +18,8 @@ func memoryMB(s *Sample) float64 {
 	return float64(s.Memory.ResidentBytes) / 1e6
 }
 
-// transferSlowdown returns the time of a transfer over a high-latency link,
-// divided by the time of the same transfer without a proxy.
+// transferTimeRelativeToNoProxy returns the time of a transfer over a
+// high-latency link, divided by the time of the same transfer without a proxy.
 func transferTimeRelativeToNoProxy(s *Sample) float64 {
 	return ratio(s.HighLatencyTransferSeconds, s.TransferWithoutProxySeconds)
 }
@@ -52,10 +52,10 @@ const (
 	saturatedCPUPercent = 90
 )
 
-// Saturated reports whether the proxy failed to sustain the rate of an open
-// loop: it completed less than 98% of the offered requests, or it used at least
-// 90% of its CPUs. The latency of a saturated proxy measures its queue and is
-// not comparable. Saturated returns false for all other kinds of load.
+// IsProxyOverloaded reports whether the proxy failed to sustain the rate of an
+// open loop: it completed less than 98% of the offered requests, or it used at
+// least 90% of its CPUs. The latency of a saturated proxy measures its queue
+// and is not comparable. Saturated returns false for all other kinds of load.
 func (s *Sample) IsProxyOverloaded() bool {
 	return s.OfferedRate > 0 && (100*s.RequestsPerSec < minSustainedRatePercent*float64(s.OfferedRate) ||
 		s.ProxyCPUPercent >= saturatedCPUPercent*float64(max(s.ProxyCPUCount, 1)))

@@ -29,7 +29,7 @@ type Scenario struct {
 	// UseJWT gives the service a RequestAuthentication and adds a token to each
 	// request.
 	UseJWT bool
-	// addHTTPFilter, if non-nil, adds an HTTP filter before the router.
+	// setUpExtraHTTPFilter, if non-nil, adds an HTTP filter before the router.
 	setUpExtraHTTPFilter func(context.Context, *filterSetup) error
 	// OnlyInFullSuite marks a supplementary scenario, which no target depends
 	// on. It runs only in the full set or when it is selected by name.
@@ -51,8 +51,8 @@ type Scenario struct {
 	// policy must deny. If it is nil, warmUpHTTP1 is used.
 	warmUp  func(*scenarioRun, *load.Tunnel) error
 	runLoad func(context.Context, *scenarioRun) error
-	// measureOverride, if non-nil, takes over the whole measurement. It is for
-	// scenarios that need a different mesh or more than one proxy process.
+	// customMeasureFunc, if non-nil, takes over the whole measurement. It is
+	// for scenarios that need a different mesh or more than one proxy process.
 	customMeasureFunc func(context.Context, *Lab, proxyproc.ProxyKind, Scenario) (*Sample, error)
 }
 

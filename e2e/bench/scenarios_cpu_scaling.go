@@ -12,9 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// cpuBoundPolicyCount is the number of path template policies for which
-// gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
-// usage, even if it shares a CPU with the load generator and the backend.
+// numPoliciesToMakeProxyCPUBound is the number of path template policies for
+// which gowaypoint needs about 100 µs per decision. The proxy then dominates
+// the CPU usage, even if it shares a CPU with the load generator and the
+// backend.
 const numPoliciesToMakeProxyCPUBound = 1500
 
 // cpuScalingScenarios returns the benchmark scenario that loads a single HBONE
@@ -61,7 +62,7 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, kind proxyproc.ProxyKind
 	return twoCores, nil
 }
 
-// chooseOneAndTwoCoreCPUs returns the CPU sets for the one-core and the
+// chooseCPUsForScalingTest returns the CPU sets for the one-core and the
 // two-core run. The first CPU is one of the proxy's. The second is another of
 // the proxy's or, if it has no other, the machine's highest-numbered remaining
 // CPU. ok is false if there is no second CPU.

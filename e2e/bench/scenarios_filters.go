@@ -62,8 +62,8 @@ func filterScenarios() []Scenario {
 	}
 }
 
-// A filterSetup holds the parts of a measurement that Scenario.addHTTPFilter
-// may modify before the proxy starts.
+// A filterSetup holds the parts of a measurement that
+// Scenario.setUpExtraHTTPFilter may modify before the proxy starts.
 type filterSetup struct {
 	isEnvoy       bool
 	config        *testmesh.Config

@@ -15,8 +15,8 @@ const (
 	rateSeriesTunnelsPerConn = 50
 )
 
-// rateScenarios returns the open-loop scenarios that the report's chart shows,
-// in order of increasing request rate.
+// fixedRequestRateScenarios returns the open-loop scenarios that the report's
+// chart shows, in order of increasing request rate.
 func fixedRequestRateScenarios() []Scenario {
 	var scenarios []Scenario
 	for _, rate := range []int{100, 500, 1000, 2000, 5000} {

@@ -66,14 +66,13 @@ const (
 	serviceAddTimeLimit = 10 * time.Second
 )
 
-// A manyServicesMeasurement holds the state of one measurement with many
-// services.
+// A largeMeshBenchmark holds the state of one measurement with many services.
 type largeMeshBenchmark struct {
 	lab          *Lab
 	resources    *testmesh.ServiceXDSGenerator
 	controlPlane *testmesh.ControlPlane
-	// podAddrs holds the backend addresses of the services that receive
-	// requests. The pods of all other services do not exist.
+	// runningBackendIPs holds the backend addresses of the services that
+	// receive requests. The pods of all other services do not exist.
 	runningBackendIPs [2]netip.Addr
 	backends          [2]*backend.Server
 	serviceCount      int
@@ -145,9 +144,9 @@ func (l *Lab) measureManyServices(
 
 func logTail(s string) string { return s[max(0, len(s)-4096):] }
 
-// podAddr returns the pod address of service i. Only the services that receive
-// requests, which are the last one and those added later, have a running
-// backend.
+// podIPForService returns the pod address of service i. Only the services that
+// receive requests, which are the last one and those added later, have a
+// running backend.
 func (m *largeMeshBenchmark) podIPForService(i int) netip.Addr {
 	if i >= m.serviceCount-1 {
 		return m.runningBackendIPs[0]
@@ -293,9 +292,9 @@ func (m *largeMeshBenchmark) timeEndpointUpdates(ctx context.Context) ([]time.Du
 	return durations, nil
 }
 
-// serviceAddInterval returns the pause between service additions. istiod waits
-// at least 100 ms. Larger configurations get up to a second, so that the work
-// left over from one change is not attributed to the next.
+// pauseBetweenAddingServices returns the pause between service additions.
+// istiod waits at least 100 ms. Larger configurations get up to a second, so
+// that the work left over from one change is not attributed to the next.
 func (m *largeMeshBenchmark) pauseBetweenAddingServices() time.Duration {
 	return max(100*time.Millisecond, time.Duration(m.serviceCount)*100*time.Microsecond)
 }

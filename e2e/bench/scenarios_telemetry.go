@@ -87,9 +87,9 @@ func (t *telemetrySinks) close() {
 	}
 }
 
-// proxyStdoutAsError returns the beginning of the proxy's standard output as an
-// error, for use in diagnostics. It returns nil if standard output went to the
-// proxy's log.
+// newErrorQuotingProxyOutput returns the beginning of the proxy's standard
+// output as an error, for use in diagnostics. It returns nil if standard output
+// went to the proxy's log.
 func (t *telemetrySinks) newErrorQuotingProxyOutput() error {
 	if t.accessLogLineCounter == nil {
 		return nil

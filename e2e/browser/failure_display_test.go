@@ -14,9 +14,9 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// failingServicesResponses returns the admin responses, by path, of a waypoint
-// with 60 services. 40 services fail with the same cause, and one fails with a
-// different cause.
+// fakeAdminResponsesWithFailures returns the admin responses, by path, of a
+// waypoint with 60 services. 40 services fail with the same cause, and one
+// fails with a different cause.
 func fakeAdminResponsesWithFailures(t *testing.T) map[string]string {
 	t.Helper()
 	type fields map[string]any

@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// longTimeoutProviders configures tracing providers with a timeout of one
-// minute. That is longer than any test, so a request that blocked on its
+// tracingConfigWithLongTimeout configures tracing providers with a timeout of
+// one minute. That is longer than any test, so a request that blocked on its
 // collector would be noticed.
 const tracingConfigWithLongTimeout = `
 extensionProviders:

@@ -52,13 +52,13 @@ spec:
 status: {podIP: POD}
 `
 
-// A tracingInstrumentation instruments a client and a backend with the
-// libraries of one tracing system.
+// A tracingLibraryAdapter instruments a client and a backend with the libraries
+// of one tracing system.
 type tracingLibraryAdapter struct {
 	wrapTransport func(http.RoundTripper) http.RoundTripper
 	wrapHandler   func(http.Handler) http.Handler
-	// startTrace starts a trace. The end function ends its root span, which the
-	// library then exports.
+	// startRootSpan starts a trace. The end function ends its root span, which
+	// the library then exports.
 	startRootSpan func() (ctx context.Context, id pcommon.TraceID, end func())
 }
 

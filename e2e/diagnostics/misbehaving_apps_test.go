@@ -74,8 +74,8 @@ func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
 	})
 }
 
-// replyAndStayOpenPodApp returns an application that sends text after a request
-// and then keeps the connection open.
+// newAppThatRepliesWithoutClosing returns an application that sends text after
+// a request and then keeps the connection open.
 func newAppThatRepliesWithoutClosing(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEachConn(l, func(c net.Conn) {

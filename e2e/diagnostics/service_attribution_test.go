@@ -25,7 +25,7 @@ func bearerTokenHeader(claims string) string {
 		encode(`{"iss":"issuer@example","sub":"a",`+claims+`}`), encode(strings.Repeat("x", 64)))
 }
 
-// watchFailedRequests returns a channel of the failed requests that the
+// streamFailedRequestsFromTap returns a channel of the failed requests that the
 // waypoint's tap reports. It also starts the /top statistics, which are
 // collected only while they are being viewed.
 func (w *meshWithDiagnostics) streamFailedRequestsFromTap(t *testing.T) <-chan *tap.Request {

@@ -15,8 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// implementationsRejectingConfig identifies the implementations that reject a
-// configuration.
+// configRejectedBy identifies the implementations that reject a configuration.
 type configRejectedBy uint8
 
 const (

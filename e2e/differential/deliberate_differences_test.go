@@ -123,7 +123,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 	}
 }
 
-// plainConnSpecForListener returns a connection to the named listener, without
+// newPlaintextConnSettings returns a connection to the named listener, without
 // a PROXY header or a client certificate.
 func newPlaintextConnSettings(listener string) *pair.ClientConnSettings {
 	loopback := netip.MustParseAddr("127.0.0.1")

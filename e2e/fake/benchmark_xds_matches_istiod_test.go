@@ -53,8 +53,8 @@ spec:
   rules: [{to: [{operation: {methods: [GET]}}]}]
 `
 
-// TestBenchmarkServicesMatchIstiod verifies that the resources that the
-// many-services benchmark sends for each service equal those that istiod
+// TestBenchmarkXDSResourcesEqualIstiodOutput verifies that the resources that
+// the many-services benchmark sends for each service equal those that istiod
 // generates for a Service with one HTTP port and one pod. It ignores the access
 // log, which all meshes in this package enable, and the span tags that describe
 // the waypoint's own node.

@@ -29,8 +29,8 @@ type fixtureRunner struct {
 	tcpSessions     map[string]*tcpSession
 	webSockets      map[string]*websocket.Conn
 	accessLogChecks []accessLogCheck
-	// wantUnloggedRequestIDs lists the request IDs that must be absent from the
-	// access log once the expected lines have appeared.
+	// requestIDsThatMustNotBeLogged lists the request IDs that must be absent
+	// from the access log once the expected lines have appeared.
 	requestIDsThatMustNotBeLogged []string
 	// unsupportedConfigSeen records the lines of the fixture's census section
 	// that have been observed.

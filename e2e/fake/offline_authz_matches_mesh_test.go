@@ -20,11 +20,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// TestProxyPathDecisionsMatchMesh verifies that the offline policy evaluator in
-// package proxypath agrees with a running mesh. The prediction for the waypoint
-// is compared with the responses of a waypoint that a real istiod has
-// configured. The prediction for the destination's ztunnel is compared with the
-// rules that istiod sends to ztunnel.
+// TestOfflineAuthzDecisionsAgreeWithRunningMesh verifies that the offline
+// policy evaluator in package proxypath agrees with a running mesh. The
+// prediction for the waypoint is compared with the responses of a waypoint that
+// a real istiod has configured. The prediction for the destination's ztunnel is
+// compared with the rules that istiod sends to ztunnel.
 //
 // Each Service gets generated policies that target either the Service or its
 // pods. In addition, fixed policies target the waypoint, all waypoints, and all

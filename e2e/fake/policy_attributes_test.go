@@ -21,7 +21,7 @@ type authzPolicyFieldCase struct {
 	matchingValue, nonMatchingValue string // YAML lists; VIP is the service address
 	httpOnly                        bool   // applies only to HTTP requests
 	tlsOnly                         bool   // applies only to TLS connections
-	// matchesPeerOrForwardedIP specifies which address matchingValue covers
+	// addressMatchedBehindGateway specifies which address matchingValue covers
 	// when a gateway forwards a client's request: "peer" for the pod's address,
 	// or "client" for the address in x-forwarded-for.
 	addressMatchedBehindGateway string
@@ -76,8 +76,9 @@ var policyAttributes = []authzPolicyFieldCase{
 	{name: "connection.sni", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", tlsOnly: true},
 }
 
-// ruleYAML returns a policy rule, as YAML, that matches the attribute against
-// value. If negated is true, the rule matches any other value.
+// buildPolicyRuleYAML returns a policy rule, as YAML, that matches the
+// attribute against value. If negated is true, the rule matches any other
+// value.
 func (a *authzPolicyFieldCase) buildPolicyRuleYAML(value string, negated bool) string {
 	name := a.name
 	switch {
@@ -106,7 +107,7 @@ var trafficKinds = []struct {
 	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"gateway", 80, false}, {"TCP", 90, false}, {"TLS", 443, false},
 }
 
-// A serviceWithSingleFieldPolicy is a Service with a single policy on one
+// A serviceTestingOnePolicyField is a Service with a single policy on one
 // attribute.
 type serviceTestingOnePolicyField struct {
 	authzPolicyFieldCase
@@ -127,8 +128,8 @@ func (g *serviceTestingOnePolicyField) String() string {
 	return action + " " + g.buildPolicyRuleYAML(value, g.usesNegatedField)
 }
 
-// wantAllowed reports whether the service's policy should allow traffic of the
-// given kind.
+// shouldAllowTrafficKind reports whether the service's policy should allow
+// traffic of the given kind.
 func (g *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool {
 	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
 		// istiod drops an HTTP condition from a DENY policy, and the whole rule
@@ -206,7 +207,7 @@ spec:
 	}
 }
 
-// reachesApplication sends traffic of the given kind to addr and reports
+// checkTrafficReachesApp sends traffic of the given kind to addr and reports
 // whether it reaches the application.
 func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	if kind == "TCP" {

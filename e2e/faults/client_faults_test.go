@@ -48,9 +48,9 @@ func clientConnScenario(timing faultInjectionPhase) faultScenario {
 	}
 }
 
-// partialRequestScenario returns a test scenario in which the client sends the
-// start of a request, prefix, and then misbehaves. Depending on the fault under
-// test, the client does one of the following:
+// newFailMidRequestScenario returns a test scenario in which the client sends
+// the start of a request, prefix, and then misbehaves. Depending on the fault
+// under test, the client does one of the following:
 //   - It stops sending.
 //   - It sends the remainder of the request, rest, very slowly.
 //   - It sends the malformed bytes in invalid.

@@ -55,7 +55,7 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 	return errors.New("when all is well again, a client of " + service + " gets " + o.statusCodeOrFailure)
 }
 
-// worstClientOutcomeOverDuration sends requests to service for the given
+// sendRequestsAndReturnWorstResult sends requests to service for the given
 // duration. It returns the first outcome that is not a 200, or otherwise the
 // slowest outcome.
 func sendRequestsAndReturnWorstResult(

@@ -16,20 +16,20 @@ import (
 // ended and the waypoint has recovered.
 type faultScenario func(t *testing.T, s *faultTestMesh, fault string) clientOutcome
 
-// A failingWaypointDependency is something that the waypoint waits for and that
-// the tests make fail, such as an endpoint or istiod. It has one test scenario
-// for each moment at which the fault can occur, such as on connect or during
-// the response.
+// A dependencyFaultSuite is something that the waypoint waits for and that the
+// tests make fail, such as an endpoint or istiod. It has one test scenario for
+// each moment at which the fault can occur, such as on connect or during the
+// response.
 type dependencyFaultSuite struct {
 	meshOptions
 	scenariosByFaultTiming map[string]faultScenario
-	// runScenariosSequentially is true if the scenarios cannot run in parallel,
+	// mustRunSequentially is true if the scenarios cannot run in parallel,
 	// because a fault in one would disturb the others.
 	mustRunSequentially bool
 }
 
-// faultyPeers maps the name of each peer or resource in cells.md, such as an
-// endpoint, to the test scenarios that inject faults into it.
+// faultSuitesByDependency maps the name of each peer or resource in cells.md,
+// such as an endpoint, to the test scenarios that inject faults into it.
 var faultSuitesByDependency = map[string]dependencyFaultSuite{
 	"endpoint": {meshOptions: meshOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
 		scenariosByFaultTiming: map[string]faultScenario{

@@ -35,10 +35,10 @@ const (
 	// Existing connections are closed.
 	faultOnConnect  faultInjectionPhase = iota
 	faultOnNextData                     // with the next bytes for the waypoint
-	faultMidBody                        // after midBodyFaultOffsetBytes bytes
+	faultMidBody                        // after bytesRelayedBeforeBodyFault bytes
 )
 
-// midBodyFaultOffsetBytes is the number of bytes that are relayed before a
+// bytesRelayedBeforeBodyFault is the number of bytes that are relayed before a
 // faultMidBody fault occurs.
 const bytesRelayedBeforeBodyFault = 8 << 10
 

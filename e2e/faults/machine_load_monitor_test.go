@@ -7,9 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 )
 
-// machineLoad measures the delay that other load on this machine causes. The
-// tests add that delay to their time limits, so that it is not blamed on the
-// waypoint.
+// machineLoadMonitor measures the delay that other load on this machine causes.
+// The tests add that delay to their time limits, so that it is not blamed on
+// the waypoint.
 var machineLoadMonitor schedulingDelayMonitor
 
 // A schedulingDelayMonitor also treats a slow start of a waypoint as a sign of
@@ -33,8 +33,8 @@ func (m *schedulingDelayMonitor) maxDelaySince(began time.Time) time.Duration {
 // start on an idle machine.
 const normalStartupTime = time.Second
 
-// recordStartup records how long a waypoint took to become ready without any
-// injected fault.
+// recordWaypointStartupTime records how long a waypoint took to become ready
+// without any injected fault.
 func (m *schedulingDelayMonitor) recordWaypointStartupTime(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

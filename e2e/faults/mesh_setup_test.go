@@ -144,7 +144,7 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	return s
 }
 
-// loopbackNetworkCount counts the loopback subnets that this process has
+// numLoopbackSubnetsAssigned counts the loopback subnets that this process has
 // assigned to test meshes, so that each faultTestMesh gets a different one. The
 // address range also depends on the process ID, and is above the range that the
 // benchmarks use.

@@ -160,11 +160,11 @@ func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.
 	return out
 }
 
-// estimateUsageGrowthByMedianSlope estimates how much one kind of resource
-// usage, such as the goroutine count, has risen from the first sample to the
-// last. The function metricOf extracts that quantity from a sample. The
-// estimate uses the median slope over all pairs of samples, so that isolated
-// spikes from in-flight work have no effect.
+// estimateResourceGrowth estimates how much one kind of resource usage, such as
+// the goroutine count, has risen from the first sample to the last. The
+// function metricOf extracts that quantity from a sample. The estimate uses the
+// median slope over all pairs of samples, so that isolated spikes from
+// in-flight work have no effect.
 func estimateResourceGrowth(samples []resourceUsage, metricOf func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {

@@ -114,7 +114,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// testsWithOutcomeRecording returns the Gateway API conformance tests for the
+// wrapTestsToRecordOutcomes returns the Gateway API conformance tests for the
 // supported features. It also returns a map in which each test records its
 // outcome when it runs. The map is needed because the suite's report omits
 // tests that need a feature of another conformance profile.

@@ -39,8 +39,8 @@ func TestSamplePoliciesUseEveryField(t *testing.T) {
 	}
 }
 
-// protoFieldsIstiodRequiresEmpty lists the fields that istiod's validation
-// requires to be empty.
+// fieldsForbiddenByIstiod lists the fields that istiod's validation requires to
+// be empty.
 var fieldsForbiddenByIstiod = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
 // collectDeclaredFields adds the names of all fields and enum values of the
@@ -91,7 +91,7 @@ func collectSetFields(m protoreflect.Message, names map[string]bool) {
 	})
 }
 
-// policyValueWildcardForms lists the ways in which a value can use wildcards.
+// wildcardMatchKinds lists the ways in which a value can use wildcards.
 var wildcardMatchKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
 
 func wildcardKind(v string) string {

@@ -344,7 +344,7 @@ func (f policyFieldTestCase) toYAML() string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// positiveAndNegatedFieldTemplates lists the formats for using a field in its
+// formatsForFieldAndItsNegation lists the formats for using a field in its
 // positive form, its negated form, or both.
 var formatsForFieldAndItsNegation = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},

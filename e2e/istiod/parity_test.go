@@ -103,7 +103,7 @@ func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	return out
 }
 
-// isRejectedByAllReleases reports whether e is an object that every Istio
+// isInvalidInEveryIstioRelease reports whether e is an object that every Istio
 // release rejects.
 func isInvalidInEveryIstioRelease(e *SamplePolicy) bool {
 	return strings.HasSuffix(e.FileBaseName, "invalid")

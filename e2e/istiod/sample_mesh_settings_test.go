@@ -49,7 +49,7 @@ func newService(namespace, name string) *builder.Service {
 
 var defaultWaypointGateway = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
-// waypointFilterChains lists the waypoint filter chains for which the sample
+// filterChainsUnderTest lists the waypoint filter chains for which the sample
 // policies are translated. Most sample policies apply to the first chain.
 var filterChainsUnderTest = []*WaypointFilterChainID{
 	{"Service default/reviews", defaultWaypointGateway, newService("default", "reviews")},
@@ -114,8 +114,8 @@ func loadPolicyCorpus(t testing.TB) []*SamplePolicy {
 	return entries
 }
 
-// validationDifferences collects the test policies that istiod accepts and
-// package authz/istio rejects, or the reverse, for comparison with a golden
+// validationMismatchesWithIstiod collects the test policies that istiod accepts
+// and package authz/istio rejects, or the reverse, for comparison with a golden
 // file. The map is keyed first by the heading of the file's section and then by
 // policy. Its values are the error messages.
 type validationMismatchesWithIstiod struct {

@@ -69,7 +69,7 @@ type WaypointFilterChainID struct {
 // A TestCase is a set of policies, mesh settings and a waypoint filter chain.
 // Both istiod and package authz/istio translate it to Envoy filters.
 type TestCase struct {
-	// PolicyCorpusIndexes holds the corpus indexes of the objects in the
+	// IndexesOfAppliedPolicies holds the corpus indexes of the objects in the
 	// cluster, oldest first.
 	IndexesOfAppliedPolicies []int
 	Mesh                     *MeshSettings

@@ -36,7 +36,7 @@ const (
 	networkLabel     = "topology.istio.io/network"
 	serviceNameLabel = discoveryv1.LabelServiceName // on EndpointSlices
 	trustDomain      = "cluster.local"              // Istio's default
-	// The audience that istiod accepts.
+	// The tokenAudience that istiod accepts.
 	tokenAudience = "istio-ca"
 	// The lifetime that ztunnel requests.
 	certificateTTL        = 24 * time.Hour
@@ -56,14 +56,14 @@ type PodMeshDialer interface {
 	// Connect opens a connection to authority, an IP:port, as an application in
 	// the pod would.
 	Connect(ctx context.Context, authority string) (net.Conn, error)
-	// HTTP returns a client that sends every request to authority, regardless
-	// of the host in its URL. If keep is true, connections are reused;
-	// otherwise each request opens a new connection.
+	// HTTPClient returns a client that sends every request to authority,
+	// regardless of the host in its URL. If keep is true, connections are
+	// reused; otherwise each request opens a new connection.
 	HTTPClient(authority string, keep bool) *http.Client
 	Close()
 }
 
-// SPIFFE returns the SPIFFE ID of a service account.
+// FormatSPIFFEID returns the SPIFFE ID of a service account.
 func FormatSPIFFEID(namespace, serviceAccount string) string {
 	return fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", trustDomain, namespace, serviceAccount)
 }
@@ -285,7 +285,7 @@ func (l *Lab) NewWaypointTunnelPool(
 		})
 }
 
-// firstEndpointResolver returns a function that looks up the IP of a service's
+// newReadyPodIPResolver returns a function that looks up the IP of a service's
 // first ready pod.
 func (l *Lab) newReadyPodIPResolver(namespace, service string) func(context.Context) (string, error) {
 	return cacheResolvedAddress(func(ctx context.Context) (string, error) {

@@ -66,8 +66,8 @@ func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Cl
 	}
 }
 
-// setPodServiceMembership adds pod to the helloworld Service or removes it, by
-// changing a label. The pod keeps running.
+// addOrRemovePodFromService adds pod to the helloworld Service or removes it,
+// by changing a label. The pod keeps running.
 func (s *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,

@@ -46,7 +46,7 @@ var skippedDocCommands = map[string]string{
 		"no pod here",
 }
 
-// allowedExitErrorByCommand maps a documented command to the exit error that
+// toleratedExitStatusByCommand maps a documented command to the exit error that
 // the test tolerates. These commands use a nonzero exit status to report a
 // result, such as a denied request, rather than a failure.
 var toleratedExitStatusByCommand = map[string]string{
@@ -95,7 +95,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	}
 }
 
-// runCommandsFromOtherDocs tests the documentation's example commands that need
+// runRemainingDocExamples tests the documentation's example commands that need
 // a cluster, and returns how many it ran.
 //
 // It must run after the commands of docs/getting-started/kubernetes.md, because

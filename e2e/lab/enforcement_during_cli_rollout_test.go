@@ -61,7 +61,7 @@ spec:
   rules: [{to: [{operation: {methods: [POST]}}]}]
 `
 
-// testPolicyEnforcedInAnyCLICommandOrder verifies that no sequence of rollout
+// testNoCommandOrderBypassesPolicy verifies that no sequence of rollout
 // commands lets a request bypass an authorization policy. It runs the commands
 // that move a Service between waypoints in deliberately wrong orders.
 // Meanwhile, a client keeps sending requests that the policy denies. The

@@ -311,9 +311,9 @@ spec:
   rules: [{to: [{operation: {methods: [DELETE]}}]}]
 `
 
-// testServiceAccountWaypoint tests a rollout to a dedicated waypoint for one
-// service account. It moves a percentage of the traffic to that waypoint, then
-// all of the traffic, and finally rolls back.
+// testRolloutToDedicatedWaypoint tests a rollout to a dedicated waypoint for
+// one service account. It moves a percentage of the traffic to that waypoint,
+// then all of the traffic, and finally rolls back.
 func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testing.T) {
 	s.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
 	run := func(line string) string {

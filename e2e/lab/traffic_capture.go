@@ -87,9 +87,9 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 
-// redirectBypassingDialer returns a dial function whose connections leave the
-// pod without being redirected. It translates a service address to an endpoint
-// address.
+// newDialFuncThatBypassesZtunnel returns a dial function whose connections
+// leave the pod without being redirected. It translates a service address to an
+// endpoint address.
 func (l *Lab) newDialFuncThatBypassesZtunnel(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		to, err := netip.ParseAddrPort(address)

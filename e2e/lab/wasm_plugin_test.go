@@ -26,8 +26,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// bookinfoServicesYAML defines the Bookinfo Services that Istio's tutorial on
-// Wasm plugins sends requests to. In this test, their endpoints are the
+// bookinfoServiceManifests defines the Bookinfo Services that Istio's tutorial
+// on Wasm plugins sends requests to. In this test, their endpoints are the
 // helloworld pods.
 const bookinfoServiceManifests = `
 apiVersion: v1

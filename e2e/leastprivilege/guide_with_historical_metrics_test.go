@@ -13,7 +13,8 @@ import (
 
 const day = 24 * time.Hour
 
-// A metricHistory builds weeks of samples in the OpenMetrics format.
+// An openMetricsHistoryBuilder builds weeks of samples in the OpenMetrics
+// format.
 type openMetricsHistoryBuilder struct {
 	strings.Builder
 	now time.Time
@@ -35,9 +36,9 @@ func requestSeriesName(client, service, pod string, status int) string {
 		service, status, pod)
 }
 
-// connectionSeriesName returns the name and labels of the Prometheus series
-// istio_tcp_connections_EVENT_total, as ztunnel reports it for an inbound
-// connection.
+// formatTCPConnectionMetricName returns the name and labels of the Prometheus
+// series istio_tcp_connections_EVENT_total, as ztunnel reports it for an
+// inbound connection.
 func formatTCPConnectionMetricName(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(
 		`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+

@@ -30,8 +30,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// A workDirWithPrometheus is a user's working directory together with a
-// Prometheus server.
+// A cliTestEnv is a user's working directory together with a Prometheus server.
 type cliTestEnv struct {
 	t                   *testing.T
 	dir, waypointBinary string
@@ -59,8 +58,8 @@ func (w *cliTestEnv) readFile(name string) string {
 	return string(text)
 }
 
-// runCommand runs a shell command in which "waypoint" is the binary under test,
-// and localhost:9090 is the test's server.
+// runShellCommand runs a shell command in which "waypoint" is the binary under
+// test, and localhost:9090 is the test's server.
 func (w *cliTestEnv) runShellCommand(command string) (output string, code int) {
 	w.t.Helper()
 	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
@@ -73,8 +72,8 @@ func (w *cliTestEnv) runShellCommand(command string) (output string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// checkCommand runs command and returns an error unless it exits with code and
-// its output contains every string in want.
+// runAndCheckExitCodeAndOutput runs command and returns an error unless it
+// exits with code and its output contains every string in want.
 func (w *cliTestEnv) runAndCheckExitCodeAndOutput(command string, code int, want ...string) error {
 	w.t.Helper()
 	out, got := w.runShellCommand(command)

@@ -85,10 +85,10 @@ func fillDashboardVariables(expr string) string {
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
-// queryNoDataReason returns the reason why the PromQL expression expr cannot
-// return data for a waypoint, or "" if it should return data. An expression has
-// no data if any of its selectors does not apply to waypoints. The exception is
-// `a or b`, which has no data only if both operands have none.
+// explainWhyQueryHasNoData returns the reason why the PromQL expression expr
+// cannot return data for a waypoint, or "" if it should return data. An
+// expression has no data if any of its selectors does not apply to waypoints.
+// The exception is `a or b`, which has no data only if both operands have none.
 func explainWhyQueryHasNoData(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {

@@ -27,9 +27,9 @@ spec:
   metrics: [{providers: [{name: prometheus}], reportingInterval: 1s}]
 `
 
-// TestOpenStreamMessagesAreCounted verifies that the messages that a client
-// sends on a gRPC stream are counted while the stream is open, even if it is
-// then idle in both directions.
+// TestGRPCMessagesAreCountedBeforeStreamCloses verifies that the messages that
+// a client sends on a gRPC stream are counted while the stream is open, even if
+// it is then idle in both directions.
 func TestGRPCMessagesAreCountedBeforeStreamCloses(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: grpcServiceYAML})
 	r, w := io.Pipe()

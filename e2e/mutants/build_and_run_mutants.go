@@ -25,8 +25,8 @@ type mutantTestBinary struct {
 	idByMutation             map[mutation]int
 	baselineRunsFastestFirst []*unmutatedTestRun // fastest first
 
-	// lastTestToCatchMutationByFile maps each *sourceFile to the test that
-	// detected the most recent mutation in that file.
+	// lastDetectingTestByFile maps each *sourceFile to the test that detected
+	// the most recent mutation in that file.
 	lastDetectingTestByFile sync.Map
 }
 

@@ -16,7 +16,7 @@ import (
 // behind a run-time switch. The environment variable MUTANT selects the active
 // switch.
 
-// mutationSwitchHelperSource is the Go source of a file that is added to the
+// injectedMutationHelperCode is the Go source of a file that is added to the
 // package under test. Its helpers enable one mutation at run time, so that all
 // mutations can share one test binary.
 const injectedMutationHelperCode = `
@@ -75,9 +75,9 @@ type codeInsertion struct {
 	replacementOperator string
 }
 
-// codeToToggleAtRunTime returns the code to insert around the mutated syntax
-// node. With that code, the mutation takes effect only when mutation number n
-// is enabled at run time.
+// generateRuntimeToggleCode returns the code to insert around the mutated
+// syntax node. With that code, the mutation takes effect only when mutation
+// number n is enabled at run time.
 func (f mutation) generateRuntimeToggleCode(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
@@ -190,7 +190,7 @@ func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 	return append(out, f.src[done:]...)
 }
 
-// filesWithMutationSwitches instruments the package for mutation testing. It
+// instrumentFilesWithMutations instruments the package for mutation testing. It
 // rewrites the source so that one binary contains all mutations, each of which
 // can be turned on at run time by its number.
 //

@@ -221,8 +221,8 @@ func checkRequestPercentage(t *testing.T, s *sidebyside.ProxyUnderTest, percenta
 		expectedOutcomeFractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
-// checkPercentageEventually is like checkRequestPercentage but waits for events
-// that can occur after the response.
+// waitForPercentageOfRequests is like checkRequestPercentage but waits for
+// events that can occur after the response.
 func waitForPercentageOfRequests(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase

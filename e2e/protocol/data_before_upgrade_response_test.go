@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// timeToWatchForPrematureData is how long a pod waits to confirm that no
+// earlyDataObservationPeriod is how long a pod waits to confirm that no
 // premature data arrives.
 const earlyDataObservationPeriod = 200 * time.Millisecond
 

@@ -81,7 +81,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// startSeparateIdentityClient starts a client with a separate address and
+// startClientWithOtherIdentity starts a client with a separate address and
 // identity that continuously sends small requests. Each request uses a new
 // tunnel, and every tenth request uses a new connection. The returned function
 // stops the client and returns its request count, its errors and its highest
@@ -240,9 +240,9 @@ func sendRequestThatHangs(c message.TransportConn) {
 	_ = c.(interface{ WaitReadable() error }).WaitReadable()
 }
 
-// lowMemoryPodStarter returns a function that starts a pod. To save memory, the
-// pod serves requests directly on its tunnels, without an HTTP server or a
-// socket per tunnel.
+// newStartFuncForLightweightPod returns a function that starts a pod. To save
+// memory, the pod serves requests directly on its tunnels, without an HTTP
+// server or a socket per tunnel.
 func newStartFuncForLightweightPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)

@@ -75,10 +75,10 @@ func matchesExpectedLines(got, want []string) bool {
 	return len(got) == 0
 }
 
-// envoyWithIstioRuntimeFlag returns a ProxyKind that runs upstream Envoy with
-// one runtime flag from Istio's bootstrap (pkg/bootstrap/config.go), the only
-// one that matters to these tests. With that flag, Envoy strips a fragment from
-// the path instead of rejecting the request.
+// newEnvoyThatStripsURLFragments returns a ProxyKind that runs upstream Envoy
+// with one runtime flag from Istio's bootstrap (pkg/bootstrap/config.go), the
+// only one that matters to these tests. With that flag, Envoy strips a fragment
+// from the path instead of rejecting the request.
 func newEnvoyThatStripsURLFragments() proxyproc.ProxyKind {
 	return proxyproc.ProxyKind{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.ProxySetup) (proxyproc.Proxy, error) {

@@ -41,11 +41,11 @@ type rawHTTPCase struct {
 // lines that begin with "ours: " or "envoy: ".
 type caseFile struct {
 	path string
-	// encodeInput converts the ">" lines of a case into the bytes to send. The
-	// path argument is the unique path of the case, "/case-N/".
+	// encodeCaseToWireBytes converts the ">" lines of a case into the bytes to
+	// send. The path argument is the unique path of the case, "/case-N/".
 	encodeCaseToWireBytes func(t *testing.T, source, path string) []byte
-	// sendAndDescribeResponses sends b on c and returns the result lines for
-	// the responses.
+	// sendBytesAndSummarizeResponses sends b on c and returns the result lines
+	// for the responses.
 	sendBytesAndSummarizeResponses func(c *net.TCPConn, b []byte) []string
 	minCaseCount                   int // a file with fewer cases fails the test
 }
@@ -237,8 +237,8 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 // A recordingBackend is a pod application that records the exact bytes of each
 // request and responds with 200.
 type recordingBackend struct {
-	// unrecorded counts the requests that have begun to arrive and are not yet
-	// in requests.
+	// numRequestsBeingRead counts the requests that have begun to arrive and
+	// are not yet in requests.
 	numRequestsBeingRead atomic.Int64
 
 	mu       sync.Mutex
@@ -348,9 +348,9 @@ func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
 	return len(t.recorded) - buffered.Buffered()
 }
 
-// framingAmbiguities describes each received request that another server might
-// parse differently. It is not enough that net/http parsed a request: its bytes
-// must allow only one interpretation.
+// findAmbiguouslyFramedRequests describes each received request that another
+// server might parse differently. It is not enough that net/http parsed a
+// request: its bytes must allow only one interpretation.
 func (r *recordingBackend) findAmbiguouslyFramedRequests() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

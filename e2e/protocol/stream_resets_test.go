@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// ztunnelUnacceptedStreamResetLimit is the number of streams that may be reset
+// maxEarlyResetsZtunnelTolerates is the number of streams that may be reset
 // before a server built on Rust's h2, such as ztunnel, has accepted them. One
 // more reset makes the server close the connection, and with it the tunnels of
 // all clients.
@@ -65,7 +65,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }
 
-// serveLikeZtunnelCountingResets runs a fake HBONE server on c that imitates
+// runFakeZtunnelAndCountResets runs a fake HBONE server on c that imitates
 // Rust's h2 library: it reads all available frames before it accepts new
 // streams. A client can therefore reset a stream that the server has not
 // accepted yet.

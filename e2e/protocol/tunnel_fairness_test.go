@@ -191,9 +191,9 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	}
 }
 
-// repeatUntilTransfersStall calls sendRequests repeatedly until the background
-// transfers, whose progress is counted in bytesMoved, have made no progress for
-// 100 consecutive calls.
+// sendUntilBackgroundDataStalls calls sendRequests repeatedly until the
+// background transfers, whose progress is counted in bytesMoved, have made no
+// progress for 100 consecutive calls.
 func sendUntilBackgroundDataStalls(bytesMoved *atomic.Int64, sendRequests func()) {
 	const own = 4 << 10 // bytes that sendRequests itself may move
 	for still := 0; still < 100; still++ {

@@ -110,8 +110,8 @@ type testWaypoint struct {
 // [exchange.FilterChainResolver].
 func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.compiledFilterChain }
 
-// Current implements [exchange.FilterChainResolver]. It returns the test
-// waypoint's only filter chain, which never changes.
+// RecheckFilterChain implements [exchange.FilterChainResolver]. It returns the
+// test waypoint's only filter chain, which never changes.
 func (w *testWaypoint) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return w.compiledFilterChain, recheck.Decision{}
 }

@@ -162,8 +162,8 @@ func (p compressingWriter) WriteHeader(status int) {
 }
 func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
 
-// A bodyThatWritesErrorResponse is a request body that writes an error response
-// when it is read.
+// A requestBodyThatRespondsOnRead is a request body that writes an error
+// response when it is read.
 type requestBodyThatRespondsOnRead struct {
 	io.ReadCloser
 	writerForErrorResponse http.ResponseWriter

@@ -35,8 +35,8 @@ func manualPages(t *testing.T) (pages []string) {
 	return pages
 }
 
-// allPages returns the paths of the Markdown files under docs and in the
-// repository root, and of the chart's README.
+// listMarkdownDocFiles returns the paths of the Markdown files under docs and
+// in the repository root, and of the chart's README.
 func listMarkdownDocFiles(t *testing.T) []string {
 	t.Helper()
 	top, err := filepath.Glob(repoRoot + "*.md")

@@ -51,8 +51,8 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 	debug.SetMemoryLimit(m.computeGoMemoryLimit(containerBytes))
 }
 
-// gcLimit returns the garbage collector's memory limit for a container whose
-// memory limit is containerBytes.
+// computeGoMemoryLimit returns the garbage collector's memory limit for a
+// container whose memory limit is containerBytes.
 func (m *containerMemoryLimitTracker) computeGoMemoryLimit(containerBytes uint64) int64 {
 	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcMemoryLimitFraction)
 	if m.envGoMemLimit > 0 {

@@ -136,7 +136,7 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// adminPortTrafficSampler returns a trafficSampler that reads the statistics
+// newStatsSamplerForAdminURL returns a trafficSampler that reads the statistics
 // from the admin port whose URL is base.
 func newStatsSamplerForAdminURL(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopEndpointResponse, error) {

@@ -30,9 +30,9 @@ func (t *clientTunnel) Close() error {
 	return t.Conn.Close()
 }
 
-// contextLinkingRequestToTunnel returns a context to use when forwarding r.
-// With that context, the clientTunnel that carries r can detect that r was
-// canceled. Call the returned function when the request has finished.
+// newContextForTunneledRequest returns a context to use when forwarding r. With
+// that context, the clientTunnel that carries r can detect that r was canceled.
+// Call the returned function when the request has finished.
 func newContextForTunneledRequest(r *http.Request) (ctx context.Context, done func()) {
 	var current atomic.Pointer[clientTunnel]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {

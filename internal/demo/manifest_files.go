@@ -39,11 +39,11 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	return files, notes, nil
 }
 
-// dropUnrelatedSubdirectories tries to recover when the user's manifest
-// directory has errors or duplicate objects. Subdirectories often cause those,
-// for example by holding older versions of the same objects. The function
-// removes the files of the subdirectories that are safe to ignore. It returns
-// the remaining files, and notes for the user about the ignored subdirectories.
+// skipUnrelatedManifestDirs tries to recover when the user's manifest directory
+// has errors or duplicate objects. Subdirectories often cause those, for
+// example by holding older versions of the same objects. The function removes
+// the files of the subdirectories that are safe to ignore. It returns the
+// remaining files, and notes for the user about the ignored subdirectories.
 func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
 	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory == "" }) ||
 		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory != "" }) {

@@ -45,8 +45,8 @@ type frontend struct {
 	transports map[httpTransportKey]*http.Transport
 }
 
-// A clientPodAndHTTPVersion identifies the transport for one client pod and
-// HTTP version.
+// A httpTransportKey identifies the transport for one client pod and HTTP
+// version.
 type httpTransportKey struct {
 	clientPodIP    netip.Addr
 	serviceAccount manifests.ServiceAccount

@@ -3,7 +3,7 @@ package demo
 // A scenarioStep is one step of the scripted walkthrough that "waypoint demo
 // --once" runs. The step applies a set of manifests and then sends its
 // requests. The set consists of the demo's default manifests, without
-// omittedManifestFile and with extraManifestFiles added.
+// manifestFileToRemove and with extraManifestFiles added.
 type scenarioStep struct {
 	title                string
 	manifestFileToRemove string

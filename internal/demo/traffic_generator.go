@@ -27,9 +27,9 @@ type generatedRequest struct {
 	weight                        int
 }
 
-// generatedRequestMix returns the calls that --traffic generates: those between
-// the Services of the built-in example shop, and a GET to each HTTP Service in
-// the user's manifests.
+// listRequestsToGenerate returns the calls that --traffic generates: those
+// between the Services of the built-in example shop, and a GET to each HTTP
+// Service in the user's manifests.
 func listRequestsToGenerate(m *manifests.Mesh) []generatedRequest {
 	var plan []generatedRequest
 	if m.Service("shop", "storefront") != nil {

@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// lineWithDenialReason wraps a log format and appends the reason for a policy
-// denial to each line. A text line gets one more quoted field, which is "-" if
-// the request was not denied. A JSON line gets the key authz_reason, but only
-// if the request was denied.
+// formatterWithDenialReason wraps a log format and appends the reason for a
+// policy denial to each line. A text line gets one more quoted field, which is
+// "-" if the request was not denied. A JSON line gets the key authz_reason, but
+// only if the request was denied.
 type formatterWithDenialReason struct{ line format.Line }
 
 func (w formatterWithDenialReason) Append(dst []byte, r *telemetry.Record) []byte {

@@ -162,10 +162,10 @@ func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) e
 
 var errStreamClosed = errors.New("log service closed the stream")
 
-// discardIfClosed checks, before a batch is sent, whether the access log
-// service has closed the gRPC stream. If so, it discards the stream so that a
-// new one is opened. Without this check, Send would notice the closure only one
-// batch later.
+// discardStreamIfServerClosed checks, before a batch is sent, whether the
+// access log service has closed the gRPC stream. If so, it discards the stream
+// so that a new one is opened. Without this check, Send would notice the
+// closure only one batch later.
 //
 // It returns an error if the service's status shows that it rejected the log
 // entries.

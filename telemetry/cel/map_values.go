@@ -83,8 +83,8 @@ func (m lazilyEvaluatedMap) Equal(ref.Val) ref.Val { return types.False }
 func (m lazilyEvaluatedMap) Type() ref.Type        { return types.MapType }
 func (m lazilyEvaluatedMap) Value() any            { return m }
 
-// A variableAttributeProvider provides the fields of a CEL variable with a
-// fixed set of attributes, such as request or response. It implements
+// A celVariableFields provides the fields of a CEL variable with a fixed set of
+// attributes, such as request or response. It implements
 // [lazyMapEntryProvider].
 type celVariableFields struct {
 	celActivation *activation
@@ -262,7 +262,7 @@ func (l labelMap) find(key string) ref.Val {
 
 func (l labelMap) keys() []string { return nil }
 
-// A workloadLabelString is a CEL string that holds the value of a workload
+// A celWorkloadLabelValue is a CEL string that holds the value of a workload
 // label and also supports the field ".value". Up to Istio 1.24, labels were
 // key-value objects, so existing Telemetry resources contain expressions such
 // as labels['app'].value.

@@ -51,7 +51,7 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 	},
 }
 
-// evalWithRegexSubmatches matches the regular expression re against the string
+// evalFromCaptureGroups matches the regular expression re against the string
 // values[0]. It returns the value that the callback fromGroups computes from
 // the capture groups. It returns a CEL error if values[0] is not a string or
 // does not match.

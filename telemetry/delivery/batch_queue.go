@@ -181,9 +181,9 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	return dropped
 }
 
-// markSenderStoppedIfEmpty reports whether the sending goroutine may exit, and
-// if so, marks it as stopped. It returns false if new items were queued while
-// the goroutine was closing the connection to the collector.
+// stopSenderIfQueueEmpty reports whether the sending goroutine may exit, and if
+// so, marks it as stopped. It returns false if new items were queued while the
+// goroutine was closing the connection to the collector.
 func (q *Queue[T]) stopSenderIfQueueEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

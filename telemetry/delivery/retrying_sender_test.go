@@ -68,9 +68,9 @@ func TestBatchWaitsForCollector(t *testing.T) {
 	})
 }
 
-// TestExpiredBatchIsAbandoned verifies that a batch is no longer retried once
-// it is older than the retry period, [Keep]. A batch that expired while it was
-// queued must still get exactly one attempt.
+// TestBatchIsNotRetriedAfterRetryPeriod verifies that a batch is no longer
+// retried once it is older than the retry period, [Keep]. A batch that expired
+// while it was queued must still get exactly one attempt.
 func TestBatchIsNotRetriedAfterRetryPeriod(t *testing.T) {
 	busy := func(context.Context, int) error { return &RetryableError{Err: errCollectorBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {

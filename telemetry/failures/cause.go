@@ -102,8 +102,8 @@ var causeNames = [NumCauses]string{
 	FilterFailed: "filter_failed",
 }
 
-// causeTitles holds the short description of each cause. The descriptions are
-// also the headings in docs/guides/troubleshooting.md.
+// descriptionByFailureCause holds the short description of each cause. The
+// descriptions are also the headings in docs/guides/troubleshooting.md.
 var descriptionByFailureCause = [NumCauses]string{
 	Unknown:              "the request failed for an unknown reason",
 	BadRequest:           "the request is invalid",

@@ -29,7 +29,7 @@ func addressOperator(form addressPrintMode, getAddress func(*record) netip.AddrP
 	}
 }
 
-// addressWithoutPortBuilder returns the function that compiles an access log
+// newIPOperatorCompiler returns the function that compiles an access log
 // operator such as %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. The operator
 // prints the IP address from getAddress. A numeric operator argument is a
 // prefix length, which makes it print a CIDR such as "10.1.0.0/16". Any other
@@ -97,7 +97,7 @@ func upstreamLocalInternalAddr(r *record) string {
 	return r.Link.LocalText
 }
 
-// upstreamPortOperatorBuilder returns the function that compiles an access log
+// newPortOperatorCompiler returns the function that compiles an access log
 // operator for the port of an upstream address. An Envoy internal address
 // (envoy://...) has no port, so the value is then absent in JSON and empty in
 // text.

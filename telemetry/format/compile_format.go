@@ -72,9 +72,9 @@ func (o *Options) markOptionalFieldsAsNeeded(d telemetry.Details) {
 // use.
 type Format struct {
 	operators []operator
-	// literalAndOperatorSequence is an optimized form of ops in which each
-	// operator is paired with the literal text before it. tail is the literal
-	// text after the last operator.
+	// compiledSegments is an optimized form of ops in which each operator is
+	// paired with the literal text before it. tail is the literal text after
+	// the last operator.
 	compiledSegments       []logFormatSegment
 	trailingText           string
 	jsonFormOfOnlyOperator operator // JSON form of a single-operator format
@@ -83,13 +83,12 @@ type Format struct {
 	omitEmpty              bool
 }
 
-// A literalThenOperator is an access log format operator, such as
-// %RESPONSE_CODE%, together with the literal text that precedes it in the
-// format string.
+// A logFormatSegment is an access log format operator, such as %RESPONSE_CODE%,
+// together with the literal text that precedes it in the format string.
 type logFormatSegment struct {
 	literalPrefix string
-	// fastPathStringGetter, if non-nil, is used instead of op, which saves one
-	// call per step.
+	// getValueAsString, if non-nil, is used instead of op, which saves one call
+	// per step.
 	getValueAsString     stringGetter
 	appendFormattedValue operator
 }

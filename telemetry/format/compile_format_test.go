@@ -245,9 +245,9 @@ func TestJSONFormatOutput(t *testing.T) {
 	}
 }
 
-// TestValueReportsAbsence verifies that [Format.Value], which is used for
-// header values and span tags, returns false instead of "-" for an absent
-// value.
+// TestFormatValueReturnsFalseForMissingValue verifies that [Format.Value],
+// which is used for header values and span tags, returns false instead of "-"
+// for an absent value.
 func TestFormatValueReturnsFalseForMissingValue(t *testing.T) {
 	for _, c := range []struct {
 		format, want string
@@ -353,9 +353,9 @@ func BenchmarkText(b *testing.B) {
 	}
 }
 
-// TestPartialOptionLogsLineDespiteInvalidOperator verifies that with
-// Options.Partial an invalid operator affects only its own column, and the rest
-// of the line is still printed.
+// TestInvalidOperatorAffectsOnlyItsLogField verifies that with Options.Partial
+// an invalid operator affects only its own column, and the rest of the line is
+// still printed.
 func TestInvalidOperatorAffectsOnlyItsLogField(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,

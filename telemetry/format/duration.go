@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// millisOperator returns an operator that prints a duration in whole
-// milliseconds, truncated as in Envoy.
+// newMillisecondsLogOperator returns an operator that prints a duration in
+// whole milliseconds, truncated as in Envoy.
 func newMillisecondsLogOperator(getTime func(*record) telemetry.Millis) operator {
 	return durationOperator(getTime, time.Millisecond)
 }
@@ -71,7 +71,7 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 // value. It returns dst unchanged.
 func alwaysAbsentLogOperator(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
-// alwaysZeroLogOperator is an operator that always prints 0. It is used for
+// appendConstantZero is an operator that always prints 0. It is used for
 // counters of events that cannot occur in this proxy.
 func appendConstantZero(dst []byte, _ *record) ([]byte, valueKind) {
 	return append(dst, '0'), kindRawJSON

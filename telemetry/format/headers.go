@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A firstHeaderValueFunc returns the first value of one particular header. It
+// A headerLookupFunc returns the first value of one particular header. It
 // accepts any Headers, including nil.
 type headerLookupFunc = func(telemetry.Headers) (value string, ok bool)
 

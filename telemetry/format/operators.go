@@ -22,7 +22,7 @@ type compiledCommand struct {
 	// textOperator is used in text formats, and in JSON values that also
 	// contain other text.
 	textOperator operator
-	// appendAsWholeJSONValue is used when the command is the entire JSON value.
+	// appendJSONValue is used when the command is the entire JSON value.
 	appendJSONValue operator
 	// getString is a faster equivalent of textOperator for a command that
 	// prints a string unchanged. It is nil for other commands.
@@ -186,7 +186,7 @@ func stringOperator(getValue func(*record) string) operator {
 	}
 }
 
-// whitespaceReplacingOperator returns an access log operator that prints the
+// withWhitespaceAsUnderscores returns an access log operator that prints the
 // string returned by getValue, with whitespace replaced by underscores. The
 // value thus remains a single field in a text log.
 func withWhitespaceAsUnderscores(getValue func(*record) string) operator {
@@ -225,7 +225,7 @@ func appendUint(dst []byte, v uint64) []byte {
 	return strconv.AppendUint(dst, v, 10)
 }
 
-// stringFieldGetterByCommand lists the simple access log operators that have no
+// stringOperatorsByName lists the simple access log operators that have no
 // argument and print one string, such as %PROTOCOL%. It maps each operator's
 // name to a function that reads the string from the request's telemetry.Record.
 // An empty string counts as no value.
@@ -255,7 +255,7 @@ func presentIfNonEmpty(s string) (string, bool) { return s, s != "" }
 
 // noArgOperators holds the access log operators that have no argument, such as
 // %RESPONSE_CODE%. Those that only print a string field are in
-// stringFieldGetterByCommand instead.
+// stringOperatorsByName instead.
 var noArgOperators = map[string]operator{
 	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A timePartFormatter appends one part of a formatted time to a byte slice.
+// An appendTimeFieldFunc appends one part of a formatted time to a byte slice.
 type appendTimeFieldFunc func([]byte, time.Time) []byte
 
 // goLayoutFormatter returns a function that appends a time formatted with the
@@ -196,7 +196,7 @@ func parsePaddedConversion(s string) (appendTimeFieldFunc, int) {
 	}, n + 1
 }
 
-// parseExtendedConversion parses a strftime conversion that starts with the E
+// parseStrftimeEModifier parses a strftime conversion that starts with the E
 // modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
 // the conversion is invalid, and the number of bytes consumed.
 func parseStrftimeEModifier(s string) (appendTimeFieldFunc, int) {
@@ -229,10 +229,10 @@ func parseStrftimeEModifier(s string) (appendTimeFieldFunc, int) {
 	return strftimeConversions[s[1]], 2
 }
 
-// applyStrftimeFlag wraps formatter to apply a GNU C library strftime flag. '-'
-// removes the padding, '_' pads with spaces, '0' pads with zeros, and '^'
-// converts to uppercase. '#' swaps the case, which means lowercase for %p and
-// %Z and uppercase for other conversions.
+// applyPaddingOrCaseFlag wraps formatter to apply a GNU C library strftime
+// flag. '-' removes the padding, '_' pads with spaces, '0' pads with zeros, and
+// '^' converts to uppercase. '#' swaps the case, which means lowercase for %p
+// and %Z and uppercase for other conversions.
 func applyPaddingOrCaseFlag(flag, conversion byte, formatter appendTimeFieldFunc) appendTimeFieldFunc {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)

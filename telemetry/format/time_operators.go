@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// timeOperatorBuilder returns the function that compiles an access log operator
-// such as %START_TIME(format)%. The operator prints the time from getTime in
-// UTC, or in the local time zone if useLocalZone is true. Its argument is a
-// strftime format. The default format is 2006-01-02T15:04:05.000Z, with the
-// zone offset in place of Z for local time.
+// newTimeOperatorCompiler returns the function that compiles an access log
+// operator such as %START_TIME(format)%. The operator prints the time from
+// getTime in UTC, or in the local time zone if useLocalZone is true. Its
+// argument is a strftime format. The default format is
+// 2006-01-02T15:04:05.000Z, with the zone offset in place of Z for local time.
 func newTimeOperatorCompiler(
 	useLocalZone bool, getTime func(*record) (time.Time, bool),
 ) func(formatToken, Options) (operator, error) {

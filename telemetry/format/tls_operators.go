@@ -22,8 +22,8 @@ func downstreamTLSOperator(getProperty func(*telemetry.TLS) string) operator {
 	})
 }
 
-// peerCertOperator returns an operator that prints a property of the downstream
-// peer's certificate.
+// newPeerCertLogOperator returns an operator that prints a property of the
+// downstream peer's certificate.
 func newPeerCertLogOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
@@ -33,8 +33,8 @@ func newPeerCertLogOperator(getProperty func(*x509.Certificate) string) operator
 	})
 }
 
-// peerChainOperator returns an operator that prints a property of each
-// certificate that the downstream peer sent, separated by commas.
+// newPeerCertChainLogOperator returns an operator that prints a property of
+// each certificate that the downstream peer sent, separated by commas.
 func newPeerCertChainLogOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		var all []string

@@ -80,7 +80,7 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	}
 }
 
-// singleValueHeaders is a minimal fake of HTTP headers. Iterating over it
+// fakeHeadersWithOneValue is a minimal fake of HTTP headers. Iterating over it
 // yields one header, whose name is "" and whose value is the string itself. Get
 // never finds a header.
 type fakeHeadersWithOneValue string

@@ -72,9 +72,10 @@ type Mesh struct {
 
 	// mu guards the fields below. It must be acquired before a shard's lock,
 	// never while holding one.
-	mu                      sync.RWMutex
-	seriesByLabels          map[seriesID]*timeSeriesGroup
-	valuesByMetricAndLabels map[metricAndLabelsKey]*labeledMetricValue // the cells of all enabled metrics
+	mu             sync.RWMutex
+	seriesByLabels map[seriesID]*timeSeriesGroup
+	// The cells of all enabled metrics.
+	valuesByMetricAndLabels map[metricAndLabelsKey]*labeledMetricValue
 	statsConfigs            map[string]*statsConfig
 	overflowSeries          [numSeriesKinds]*timeSeriesGroup
 	lastIdleSweepTime       time.Time
@@ -277,7 +278,7 @@ func (t *Connection) Close(r *telemetry.Record) {
 	t.filterChainMetrics.observeCustomMetrics(r)
 }
 
-// getOrCreateTimeSeries returns the time series in which the request or
+// timeSeriesForRequest returns the time series in which the request or
 // connection r is counted, and creates it if necessary. For a cached series, it
 // compares one key or acquires one read lock. It does not allocate unless the
 // configuration has CEL expressions.
@@ -512,8 +513,8 @@ func (m *Mesh) forEachCacheShard(f func(*seriesCacheShard)) {
 	}
 }
 
-// seriesCacheSizeMultiplier determines the capacity of the time series lookup
-// cache, which is seriesCacheSizeMultiplier * MaxSeries keys. With the default
+// cacheKeysPerTimeSeries determines the capacity of the time series lookup
+// cache, which is cacheKeysPerTimeSeries * MaxSeries keys. With the default
 // MaxSeries, that is 100,000 keys, or 30 MB.
 const cacheKeysPerTimeSeries = 10
 

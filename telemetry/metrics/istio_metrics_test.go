@@ -386,10 +386,10 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	}
 }
 
-// TestRequestIsNotCountedInRemovedCachedTimeSeries simulates a race between a
-// request and the removal of idle time series, which leaves a removed series in
-// the lookup cache. It verifies that the next request ignores that stale entry
-// and is counted in an exported series.
+// TestCacheLookupIgnoresRemovedTimeSeries simulates a race between a request
+// and the removal of idle time series, which leaves a removed series in the
+// lookup cache. It verifies that the next request ignores that stale entry and
+// is counted in an exported series.
 func TestCacheLookupIgnoresRemovedTimeSeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)

@@ -21,8 +21,8 @@ type statsExpression struct {
 // finding the time series to update.
 type celExpressionList []statsExpression
 
-// matchConditionTrueValue is the string that [celExpressionList.evaluate]
-// produces for a match condition that is true.
+// celTrueAsString is the string that [celExpressionList.evaluate] produces for
+// a match condition that is true.
 const celTrueAsString = "true"
 
 // maxLabelValueBytes limits the length of an expression's value, so that a

@@ -60,7 +60,7 @@ type statsConfig struct {
 	// overrideRules[i] holds the overrides for standard metric i, in
 	// configuration order.
 	overrideRules [numStandardMetrics][]metricOverrideRule
-	// metricIndexToCopyLabelsFrom[i] is the first metric that has the same
+	// firstMetricWithSameLabels[i] is the first metric that has the same
 	// default labels and the same rules as metric i. Most metrics have no
 	// rules.
 	firstMetricWithSameLabels [numStandardMetrics]int
@@ -76,7 +76,7 @@ type statsConfig struct {
 // A metricOverrideRule is the compiled form of one MetricConfig, which drops a
 // metric or changes its labels.
 type metricOverrideRule struct {
-	celConditionIndex int // expression index, or noMatchExprIndex
+	celConditionIndex int // expression index, or noMatchCondition
 	dropsMetric       bool
 	removeLabels      []string
 	setLabels         []labelOverride // labels to replace or add
@@ -89,7 +89,7 @@ const noMatchCondition = -1
 type labelOverride struct {
 	name, value string
 	// celValueExprIndex is the index of the expression in the
-	// celExpressionList. If it is noLabelExprIndex, the label is set to value.
+	// celExpressionList. If it is noLabelExpression, the label is set to value.
 	celValueExprIndex int
 }
 
@@ -149,10 +149,10 @@ var defaultStatsConfig = func() *statsConfig {
 	return p
 }()
 
-// findMetricsWithIdenticalLabels finds the metrics that always have identical
-// labels because they have the same override rules. For each metric, it stores
-// the first such metric in p.metricIndexToCopyLabelsFrom. Labels then need to
-// be formatted only once per group.
+// groupMetricsByLabelSet finds the metrics that always have identical labels
+// because they have the same override rules. For each metric, it stores the
+// first such metric in p.firstMetricWithSameLabels. Labels then need to be
+// formatted only once per group.
 func (p *statsConfig) groupMetricsByLabelSet() {
 	for _, metrics := range metricsByTrafficType {
 		for _, metric := range metrics {
@@ -328,8 +328,7 @@ func applyLabelOverrides(rules []metricOverrideRule, labels []labelPair, values 
 	return renderLabels(out)
 }
 
-// A metricLabelSetOrRemoval is the combined effect of a metric's rules on one
-// label.
+// A metricLabelChange is the combined effect of a metric's rules on one label.
 type metricLabelChange struct {
 	labelPair
 	isRemoval bool

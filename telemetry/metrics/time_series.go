@@ -19,8 +19,8 @@ const (
 	numSeriesKinds
 )
 
-// metricIndexesBySeriesKind lists the metrics of each series kind, with
-// counters before histograms.
+// metricsByTrafficType lists the metrics of each series kind, with counters
+// before histograms.
 var metricsByTrafficType = [numSeriesKinds][]int{
 	seriesKindHTTP:         {metricRequestsTotal, metricRequestDuration, metricRequestBytes, metricResponseBytes},
 	seriesKindGRPCMessages: {metricRequestMessages, metricResponseMessages},
@@ -99,8 +99,9 @@ type labeledMetricValue struct {
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
 
-// markUsed records that s was used at the Unix time now. It writes only when
-// the second has changed, to avoid cache line contention between CPUs.
+// updateLastUsedTime records that s was used at the Unix time now. It writes
+// only when the second has changed, to avoid cache line contention between
+// CPUs.
 func (s *timeSeriesGroup) updateLastUsedTime(now int64) {
 	if s.lastUsedUnixSeconds.Load() < now {
 		s.lastUsedUnixSeconds.Store(now)

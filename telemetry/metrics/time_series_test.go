@@ -105,10 +105,10 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	}
 }
 
-// TestReplacedServicesAreReleased verifies that the time series cache stops
-// referencing a Service that a configuration update has replaced. That must
-// happen even if the series stays in use, with or without scrapes. A retained
-// Service would keep its whole replaced configuration in memory.
+// TestSeriesCacheDoesNotRetainReplacedService verifies that the time series
+// cache stops referencing a Service that a configuration update has replaced.
+// That must happen even if the series stays in use, with or without scrapes. A
+// retained Service would keep its whole replaced configuration in memory.
 func TestSeriesCacheDoesNotRetainReplacedService(t *testing.T) {
 	t.Run("scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 2*time.Minute, true) })
 	t.Run("not scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 11*time.Minute, false) })

@@ -13,10 +13,10 @@ import (
 // Dynatrace sampler.
 const defaultRootSpansPerMinute = 1000
 
-// rootSpanLimit returns the number of traces per minute that the Dynatrace
-// sampler s allows to start at this proxy. It returns 0, meaning no limit, for
-// any other sampler. With the Dynatrace sampler, istiod configures 100%
-// sampling and relies on the sampler to reduce the rate.
+// dynatraceMaxTracesPerMinute returns the number of traces per minute that the
+// Dynatrace sampler s allows to start at this proxy. It returns 0, meaning no
+// limit, for any other sampler. With the Dynatrace sampler, istiod configures
+// 100% sampling and relies on the sampler to reduce the rate.
 func dynatraceMaxTracesPerMinute(s *corev3.TypedExtensionConfig) uint32 {
 	c := &samplersv3.DynatraceSamplerConfig{}
 	if !s.GetTypedConfig().MessageIs(c) || s.GetTypedConfig().UnmarshalTo(c) != nil {

@@ -277,7 +277,7 @@ func TestTraceIDOptions(t *testing.T) {
 	}
 }
 
-// TestSampleOverridesDecisionForMirror verifies that Span.Sample can turn
+// TestMirroredRequestCanOverrideSampling verifies that Span.Sample can turn
 // sampling on or off for a mirrored request without affecting the original
 // span.
 func TestMirroredRequestCanOverrideSampling(t *testing.T) {

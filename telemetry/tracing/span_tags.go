@@ -116,7 +116,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	return tags, failed
 }
 
-// isSpanFailedAfterAddingTag returns the error status of an OpenTelemetry span
+// computeSpanErrorStatus returns the error status of an OpenTelemetry span
 // after the tag t is added to it. The argument wasFailed is the status before
 // that.
 //

@@ -448,7 +448,7 @@ func (f finishedSpan) sizeBytes() int {
 	return n
 }
 
-// A zipkinEndpoint identifies this proxy in the localEndpoint field of Zipkin
+// A zipkinEndpoint identifies this proxy in the zipkinEndpoint field of Zipkin
 // spans.
 type zipkinEndpoint struct {
 	service string

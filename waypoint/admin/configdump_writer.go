@@ -89,7 +89,7 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	d.writeIndented(b, prefix)
 }
 
-// serializedElementsByProtoField holds the serialized elements of a message's
+// repeatedFieldBytesByNumber holds the serialized elements of a message's
 // repeated fields, by field number.
 type repeatedFieldBytesByNumber map[protowire.Number][][]byte
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// AllReplicasDataSource provides the data of all pods of a waypoint to a
+// MultiReplicaDataSource provides the data of all pods of a waypoint to a
 // [NewMultiReplicaUIHandler]. Its methods are called concurrently.
 type MultiReplicaDataSource interface {
 	// WaypointName returns the waypoint's name.
@@ -28,9 +28,8 @@ type MultiReplicaDataSource interface {
 	) error
 }
 
-// IncludedAndMissingReplicas describes how many of a waypoint's pods
-// contributed to an admin response that combines data from all pods, and which
-// pods are missing.
+// ReplicaQuerySummary describes how many of a waypoint's pods contributed to an
+// admin response that combines data from all pods, and which pods are missing.
 type ReplicaQuerySummary struct {
 	IncludedPodCount        int                          `json:"covered"`
 	TotalPodCount           int                          `json:"total"`

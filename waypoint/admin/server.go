@@ -159,8 +159,8 @@ func (s *Server) AdminAddr() net.Addr { return s.adminPort.addr() }
 // bound.
 func (s *Server) StatusAddr() net.Addr { return s.statusPort.addr() }
 
-// HealthAddr returns the bound address of the health port, or nil if it is not
-// bound.
+// HealthListenerAddr returns the bound address of the health port, or nil if it
+// is not bound.
 func (s *Server) HealthListenerAddr() net.Addr { return s.healthPort.addr() }
 
 // PrometheusAddr returns the bound address of the Prometheus port, or nil if it

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// An optionalEnvoyStatsMatcher selects the optional statistics that are enabled
-// by the sidecar.istio.io/statsInclusion* annotations or by
+// A statsInclusionPatterns selects the optional statistics that are enabled by
+// the sidecar.istio.io/statsInclusion* annotations or by
 // ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
 // per-listener Envoy statistics, because with thousands of Services they would
 // dominate a scrape.
@@ -45,7 +45,7 @@ func (list statsInclusionPatterns) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p envoyStatNamePattern) bool { return p.matches(name) })
 }
 
-// reportUnmatchedPatterns returns a warning for each of the user's stats
+// warningsForUnmatchedPatterns returns a warning for each of the user's stats
 // inclusion patterns that matches no statistic and so has no effect. The
 // patterns are checked against stats, the statistics that are already
 // registered, and against candidates, the optional statistics that a pattern

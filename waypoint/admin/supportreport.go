@@ -30,7 +30,8 @@ func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Req
 // support. It is the response of the /census admin endpoint, and its JSON names
 // are part of the public interface.
 type unsupportedConfigReport struct {
-	FieldCountBySupportLevel map[string]int            `json:"counts"` // number of fields set, by class
+	// Number of fields set, by class.
+	FieldCountBySupportLevel map[string]int            `json:"counts"`
 	UnsupportedFields        []config.UnsupportedField `json:"fields"`
 	// Parts that use their last good version.
 	ResourcesUsingStaleConfig  []config.FailClosedResource    `json:"behind"`

@@ -26,8 +26,8 @@ type TopEndpointResponse struct {
 	// CallerCounts are the counts by caller and Service, for the same period as
 	// Routes.
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
-	// Backend404And429ResponseCounts count the 404 and 429 responses that came
-	// from applications. They are not failures.
+	// ClientErrorsFromBackends count the 404 and 429 responses that came from
+	// applications. They are not failures.
 	ClientErrorsFromBackends []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
@@ -35,14 +35,15 @@ type TopEndpointResponse struct {
 	// FailureCauseDescriptions maps each cause in Failures to a short
 	// description.
 	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
-	// Problems lists the ongoing problems of the waypoint itself, oldest first.
+	// OngoingProxyProblems lists the ongoing problems of the waypoint itself,
+	// oldest first.
 	OngoingProxyProblems []problems.Problem `json:"problems"`
 	// ServerState is the state that /ready reports. NotReadyReason explains why
 	// the waypoint is not ready.
 	ServerState    string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
-	// ReplicaCoverage is set only in a response that merges several replicas.
+	// QueriedReplicas is set only in a response that merges several replicas.
 	QueriedReplicas *ReplicaQuerySummary `json:"replicas,omitempty"`
 }
 

@@ -33,8 +33,8 @@ type fallbackTypeResolver struct {
 	allowedTypePrefixes []string
 }
 
-// anyTypePrefixesPerDecodeAttempt lets the config dump succeed even if a nested
-// Any cannot be decoded. Each element lists the protobuf type name prefixes to
+// fallbackProtoTypeAllowlists lets the config dump succeed even if a nested Any
+// cannot be decoded. Each element lists the protobuf type name prefixes to
 // decode, and JSON encoding tries the elements in order until one works. The
 // first allows all types, the second allows xDS resources without their
 // extensions, and the last allows only the admin API's own messages.

@@ -14,7 +14,7 @@ type Flags struct {
 	// <namespace>.svc.<cluster domain>.
 	Domain         string
 	MeshConfigFile string // --meshConfig, default ./etc/istio/config/mesh
-	ServiceCluster string // --serviceCluster, default istio-proxy
+	ServiceCluster string // --nodeClusterName, default istio-proxy
 	Concurrency    int    // --concurrency; 0 uses ProxyConfig or the CPU limit
 	// ProxyLogLevel is --proxyLogLevel, which defaults to warning. It may
 	// contain scope:level items.

@@ -77,7 +77,7 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// readDynamicDNSAddressRules reads the environment variables that limit which
+// readAllowedIPsForDynamicDNS reads the environment variables that limit which
 // IP addresses a dynamic DNS cluster may dial. Such a cluster resolves host
 // names that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists ranges that may
 // be dialed although they are forbidden by default, such as loopback addresses.

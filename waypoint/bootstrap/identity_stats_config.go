@@ -132,7 +132,7 @@ type StatsConfig struct {
 	LocalhostOnly bool
 }
 
-// EnvoyStatNamePatterns holds patterns that select Envoy statistics by name.
+// StatsInclusionPatterns holds patterns that select Envoy statistics by name.
 type StatsInclusionPatterns struct {
 	Prefixes, Suffixes []string
 	Regexps            []string // must match the whole name

@@ -52,14 +52,14 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts          Options
-	hboneConnPool *HTTP2Pool // HBONE connections, keyed by poolKeyForAddressTLSAndTunnels
+	hboneConnPool *HTTP2Pool // HBONE connections, keyed by computeConnPoolKey
 
 	mu                       sync.Mutex
 	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
 	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
 	clusters                 atomic.Pointer[map[string]*Cluster]
 	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastIdleConnSweepInterval
-	isIdleConnCheckScheduled bool              // sweepShortIdleTimeoutClusters will be called
+	isIdleConnCheckScheduled bool              // closeConnsWithShortIdleTimeout will be called
 	ctx                      context.Context   // for background work; canceled by Close
 	cancel                   context.CancelFunc
 
@@ -222,7 +222,7 @@ func (m *Manager) idleConnSweepLoop() {
 	}
 }
 
-// scheduleFastSweepLocked schedules sweepShortIdleTimeoutClusters if a cluster
+// scheduleFastSweepLocked schedules closeConnsWithShortIdleTimeout if a cluster
 // needs it. Most meshes have no such cluster, and their proxies should not wake
 // up every second. The caller must hold m.mu.
 func (m *Manager) scheduleFastSweepLocked() {
@@ -232,8 +232,8 @@ func (m *Manager) scheduleFastSweepLocked() {
 	}
 }
 
-// sweepShortIdleTimeoutClusters closes the expired idle connections of clusters
-// with a short idle timeout, and schedules its next call.
+// closeConnsWithShortIdleTimeout closes the expired idle connections of
+// clusters with a short idle timeout, and schedules its next call.
 func (m *Manager) closeConnsWithShortIdleTimeout() {
 	m.mu.Lock()
 	clusters := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))

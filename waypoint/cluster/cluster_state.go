@@ -39,9 +39,9 @@ type Cluster struct {
 	pendingRequests     pendingRequestQueue
 
 	activeDials atomic.Int64 // connection attempts in progress
-	// dialTicksUntilHostUnreachable is the number of liveness ticks that a dial
-	// may take before its host is considered unreachable. Zero means the
-	// default of one second.
+	// slowDialThresholdTicks is the number of liveness ticks that a dial may
+	// take before its host is considered unreachable. Zero means the default of
+	// one second.
 	slowDialThresholdTicks atomic.Int32
 	previousRequestCounts  struct { // sums over all hosts
 		requestAndResponseCounts

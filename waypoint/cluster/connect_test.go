@@ -116,9 +116,9 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	}
 }
 
-// TestClusterOptionsSetReuseConstraint tests cluster options, such as auto_sni,
-// that reserve an upstream connection for one server name or client address.
-// Each option must set only the fields of [SNIAndClientPoolKey] that it needs.
+// TestClusterOptionsDetermineConnPoolKey tests cluster options, such as
+// auto_sni, that reserve an upstream connection for one server name or client
+// address. Each option must set only the fields of [ConnPoolKey] that it needs.
 func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
@@ -247,7 +247,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	})
 }
 
-// TestProxysOwnRequestsFailOverFromUnreachableHost verifies that requests and
+// TestProxyOriginatedRequestsSkipUnreachableHost verifies that requests and
 // connections that the proxy originates pick another host when one is
 // unreachable, without reporting a failure to outlier detection.
 func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {

@@ -11,11 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A SNIAndClientPoolKey restricts the reuse of an upstream connection to
-// requests for the same TLS server name or from the same client address. A
-// request may use only a pooled connection whose SNIAndClientPoolKey equals its
-// own. For most clusters the SNIAndClientPoolKey is nil, and all requests share
-// connections.
+// A ConnPoolKey restricts the reuse of an upstream connection to requests for
+// the same TLS server name or from the same client address. A request may use
+// only a pooled connection whose SNIAndClientPoolKey equals its own. For most
+// clusters the SNIAndClientPoolKey is nil, and all requests share connections.
 type ConnPoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
@@ -29,8 +28,8 @@ type ConnPoolKey struct {
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// SNIAndClientPoolKeyForRequest returns the server name and client address that
-// an upstream connection must have in order to carry the HTTP request q. It
+// ConnPoolKeyForRequest returns the server name and client address that an
+// upstream connection must have in order to carry the HTTP request q. It
 // returns nil if all requests to the cluster share connections.
 //
 // The server name is the value of the header named by override_auto_sni_header
@@ -50,9 +49,9 @@ func (c *Cluster) ConnPoolKeyForRequest(q *message.Head, client, local netip.Add
 	return newConnPoolKey(cfg, authority, client, local)
 }
 
-// SNIAndClientPoolKeyForTCP returns the TLS server name and client address to
-// use for the upstream connection of a proxied TCP connection. It returns nil
-// if the cluster needs neither.
+// ConnPoolKeyForTCP returns the TLS server name and client address to use for
+// the upstream connection of a proxied TCP connection. It returns nil if the
+// cluster needs neither.
 //
 // TCP has no Host header, so the server name is the Service's host name. Envoy
 // neither sends nor verifies a server name in this case. With the system root
@@ -107,7 +106,7 @@ func (b *ConnPoolKey) clone() *ConnPoolKey {
 	return &own
 }
 
-// canShareUpstreamConn reports whether a and b have the same TLS server name
+// equalConnPoolKeys reports whether a and b have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
 func equalConnPoolKeys(a, b *ConnPoolKey) bool {

@@ -259,7 +259,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestEqualReuseConstraintsSharePoolKey verifies that two [SNIAndClientPoolKey]
+// TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality verifies that two [ConnPoolKey]
 // values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
 // the values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.

@@ -36,8 +36,8 @@ const dnsLookupTimeout = 11 * time.Second
 type dnsRefresher struct {
 	cfg    *compiled.DNS
 	cancel context.CancelFunc
-	// firstLookupDone is closed when every name has been looked up once, or the
-	// refresher has stopped.
+	// initialResolutionDone is closed when every name has been looked up once,
+	// or the refresher has stopped.
 	initialResolutionDone <-chan struct{}
 
 	endpointsByName [][]*compiled.Endpoint // guarded by Cluster.mu

@@ -126,7 +126,7 @@ func (c *dropFirstPacketConn) Write(b []byte) (int, error) {
 	return c.UDPConn.Write(b)
 }
 
-// A dropIPv4QueryConn drops every query for an A record.
+// A connDroppingARecordQueries drops every query for an A record.
 type connDroppingARecordQueries struct{ *net.UDPConn }
 
 func (c connDroppingARecordQueries) Write(b []byte) (int, error) {

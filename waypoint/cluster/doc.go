@@ -13,8 +13,8 @@
 //	tcpproxy ── Manager.Get ──► Cluster ── PickHost ──► Host ── Connect ──► message.TransportConn
 //
 // A connection may be tied to one server name that TLS has verified, or to one
-// client named in a PROXY header. Its [SNIAndClientPoolKey] records this, and
-// only requests with an equal SNIAndClientPoolKey may use the connection.
+// client named in a PROXY header. Its [ConnPoolKey] records this, and only
+// requests with an equal SNIAndClientPoolKey may use the connection.
 //
 // Endpoints may be DNS names. dns_resolver.go performs the lookups, dns.go
 // refreshes configured names, dynamic_dns.go caches names chosen by clients,
@@ -32,9 +32,9 @@
 // (orca.go) for weighted round robin (lb_wrr.go).
 //
 // Endpoints that stop responding are avoided even without outlier detection.
-// liveness.go defines the states, liveness_check.go detects such endpoints,
-// recovery_probe.go detects their recovery, and http2_pool.go closes stalled
-// connections.
+// host_liveness_state.go defines the states, liveness_check.go detects such
+// endpoints, recovery_probe.go detects their recovery, and http2_pool.go closes
+// stalled connections.
 //
 // Locks are acquired in this order: Manager.mu, googleGRPCClusterSet.mu,
 // Cluster.mu, dnsCache.mu, and then Host.mu or HTTP2Pool.mu. No dial, read or

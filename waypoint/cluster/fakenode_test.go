@@ -42,8 +42,7 @@ type fakeKubernetesNode struct {
 	tunnels              []*fakeTunnelToPod
 }
 
-// A fakeNodeTunnelToPod is a tunnel to a pod, as seen by the
-// fakeKubernetesNode.
+// A fakeTunnelToPod is a tunnel to a pod, as seen by the fakeKubernetesNode.
 type fakeTunnelToPod struct {
 	message.TransportConn
 	connectRequest   message.Head // the CONNECT request
@@ -63,9 +62,9 @@ func podEndpoint(n int, extraHops ...compiled.Hop) *compiled.Endpoint {
 	return e
 }
 
-// withFakeNode calls the given function with a fakeKubernetesNode whose cluster
-// has the configuration cfg, and one pod by default. Afterward, it verifies
-// that no connection is still counted.
+// runWithFakeKubernetesNode calls the given function with a fakeKubernetesNode
+// whose cluster has the configuration cfg, and one pod by default. Afterward,
+// it verifies that no connection is still counted.
 func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeKubernetesNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

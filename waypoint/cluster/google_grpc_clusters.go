@@ -78,7 +78,7 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 	return c
 }
 
-// removeIdleConnsAndClusters closes idle connections and removes the clusters
+// evictIdleConnsAndClusters closes idle connections and removes the clusters
 // that have been unused for unusedGoogleGRPCClusterTimeout. It is called once
 // per interval.
 func (d *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval time.Duration) {

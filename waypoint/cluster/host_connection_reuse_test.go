@@ -115,10 +115,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// TestIdleConnsCheckedEverySecondOnlyForShortTimeouts verifies that only
-// clusters with a short idle timeout are checked for idle connections every
-// second. The frequent check must stop when the timeout becomes long or the
-// cluster is removed.
+// TestOnlyShortIdleTimeoutEnablesFrequentChecks verifies that only clusters
+// with a short idle timeout are checked for idle connections every second. The
+// frequent check must stop when the timeout becomes long or the cluster is
+// removed.
 func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
 		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
@@ -136,15 +136,15 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 	})
 }
 
-// A fakeTunnelWithEnlargedH2Window simulates a tunnel whose receive window has
-// grown for a large body.
+// A fakeTunnelWithLargeWindow simulates a tunnel whose receive window has grown
+// for a large body.
 type fakeTunnelWithLargeWindow struct{ message.TransportConn }
 
 func (fakeTunnelWithLargeWindow) RecvWindowGrowthBytes() int64 { return 1 }
 
-// TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel is closed
-// early if its HTTP/2 receive window has grown, so that other streams can use
-// the memory reserved for that window.
+// TestIdleTunnelWithLargeReceiveWindowClosesEarly verifies that an idle tunnel
+// is closed early if its HTTP/2 receive window has grown, so that other streams
+// can use the memory reserved for that window.
 func TestIdleTunnelWithLargeReceiveWindowClosesEarly(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		large, usual := f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil)
@@ -241,8 +241,8 @@ func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 	})
 }
 
-// TestOnlyStricterTLSEndsLongLivedStreams verifies that long-lived streams may
-// continue unless TLS to their endpoint was enabled or tightened.
+// TestLongLivedStreamsSurviveUnlessTLSGetsStricter verifies that long-lived
+// streams may continue unless TLS to their endpoint was enabled or tightened.
 func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 	hops := func(key string) []compiled.Hop {
 		if key == "" {

@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Liveness is the proxy's view of whether an endpoint is up. An endpoint is
+// HostLiveness is the proxy's view of whether an endpoint is up. An endpoint is
 // down if, for example, its process hangs, or its node has died and Kubernetes
 // has not noticed yet. The load balancer avoids an endpoint that is down, if
 // the configuration allows this and another endpoint is available.
@@ -133,8 +133,8 @@ func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 	}
 }
 
-// excludeDownHostsFromLoadBalancing decides which of the unreachable or
-// unresponsive hosts the load balancer skips. By default, it skips all of them.
+// markDownHostsAsExcluded decides which of the unreachable or unresponsive
+// hosts the load balancer skips. By default, it skips all of them.
 //
 // The argument ejected is the number of hosts that outlier detection has
 // ejected. If max_ejection_percent is set explicitly, it limits the sum of the
@@ -200,7 +200,7 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	return c.cancelCause
 }
 
-// incrementAttemptAges adds one 250 ms tick to the age of each dial in
+// tickAndCheckForStuckDials adds one 250 ms tick to the age of each dial in
 // progress, and reports whether the host looks unreachable. The host looks
 // unreachable if a dial is more than graceTicks old, or if a dial has timed out
 // since the previous call.

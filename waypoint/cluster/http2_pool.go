@@ -51,9 +51,10 @@ type pooledHTTP2Conn struct {
 	connTelemetry    *telemetry.UpstreamConn
 }
 
-// maxExcessStreamResets is the limit on reset streams minus completed streams
-// for one upstream HTTP/2 connection. Above the limit, the pool opens no new
-// streams on the connection. Streams that are already open may still be reset.
+// maxNetStreamResetsPerConn is the limit on reset streams minus completed
+// streams for one upstream HTTP/2 connection. Above the limit, the pool opens
+// no new streams on the connection. Streams that are already open may still be
+// reset.
 //
 // The limit stops a client that keeps canceling requests from breaking a shared
 // connection. Servers defend against HTTP/2 Rapid Reset (CVE-2023-44487) by
@@ -61,19 +62,19 @@ type pooledHTTP2Conn struct {
 // Envoy and this proxy do so at 500.
 const maxNetStreamResetsPerConn = 200
 
-// An excessStreamResetTracker estimates how close an upstream HTTP/2 connection
-// is to being closed by the server for too many stream resets. The count goes
-// up by one for each stream that the proxy resets, and down by one for each
-// completed stream. The server in package h2 counts the same way.
+// A rstStreamLimiter estimates how close an upstream HTTP/2 connection is to
+// being closed by the server for too many stream resets. The count goes up by
+// one for each stream that the proxy resets, and down by one for each completed
+// stream. The server in package h2 counts the same way.
 type rstStreamLimiter struct {
 	resetStreams, completedStreams int64 // totals at the last check
 	netResetCount                  int64
-	isOverLimit                    bool // exceeded maxExcessStreamResets; now draining
+	isOverLimit                    bool // exceeded maxNetStreamResetsPerConn; now draining
 }
 
-// recordAndReportTooManyResets records the new totals of reset and completed
+// updateCountsAndCheckLimit records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
-// maxExcessStreamResets.
+// maxNetStreamResetsPerConn.
 func (w *rstStreamLimiter) updateCountsAndCheckLimit(resets, completed int64) bool {
 	w.netResetCount = max(0,
 		w.netResetCount+resets-w.resetStreams-(completed-w.completedStreams))
@@ -368,16 +369,16 @@ type pingState struct {
 	timerTicksSincePingSent int
 }
 
-// noDataForOneSecondSincePing reports whether an upstream HTTP/2 connection has
-// received no data for at least one second after the proxy sent a PING. The
-// pool opens no new streams on a stalled connection.
+// isResponseOverdue reports whether an upstream HTTP/2 connection has received
+// no data for at least one second after the proxy sent a PING. The pool opens
+// no new streams on a stalled connection.
 func (p *pingState) isResponseOverdue() bool {
 	return p.timerTicksSincePingSent >= livenessTicksPerSecond
 }
 
-// pingTimeoutTicks is how long a connection may stay unresponsive after a PING
-// before it is closed, in ticks of the liveness check (250 ms each). It matches
-// the 20 s that istiod sets for downstream HBONE connections.
+// pingTimeoutInTimerTicks is how long a connection may stay unresponsive after
+// a PING before it is closed, in ticks of the liveness check (250 ms each). It
+// matches the 20 s that istiod sets for downstream HBONE connections.
 const pingTimeoutInTimerTicks = 20 * livenessTicksPerSecond
 
 var errPingTimeout = errors.New("peer did not respond to PING")
@@ -424,9 +425,9 @@ func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
 }
 
 // closeConnsOnPingTimeout runs on every liveness tick and closes connections
-// that have not responded to a PING within pingTimeoutTicks. Any received data
-// counts as a response, because the acknowledgment may be queued behind a large
-// download.
+// that have not responded to a PING within pingTimeoutInTimerTicks. Any
+// received data counts as a response, because the acknowledgment may be queued
+// behind a large download.
 func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 	p.mu.Lock()
 	var timedOut []*pooledHTTP2Conn

@@ -67,9 +67,9 @@ func TestTunnelsShareAConnection(t *testing.T) {
 		})
 }
 
-// TestTunnelConnectionCloseConditions verifies that a connection closes after
-// its last allowed tunnel, after its idle timeout, and after a GOAWAY. The next
-// tunnel then uses a new connection.
+// TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway verifies that a connection
+// closes after its last allowed tunnel, after its idle timeout, and after a
+// GOAWAY. The next tunnel then uses a new connection.
 func TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway(t *testing.T) {
 	limited := podEndpoint(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute

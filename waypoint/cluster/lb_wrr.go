@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// hostWeightFromORCAReports holds the weight derived from a host's ORCA load
-// reports. Times are in Unix nanoseconds, and 0 means never.
+// orcaHostWeight holds the weight derived from a host's ORCA load reports.
+// Times are in Unix nanoseconds, and 0 means never.
 type orcaHostWeight struct {
 	weight                   atomic.Uint32
 	firstLoadReportUnixNanos atomic.Int64 // start of the current series of reports
@@ -60,9 +60,8 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 	return uint32(min(max(rate/utilization, 1), math.MaxUint32))
 }
 
-// weightUnlessBlackoutOrExpired returns the host's reported weight. It returns
-// false if the host is still in its blackout period or its last report has
-// expired.
+// getWeightIfValid returns the host's reported weight. It returns false if the
+// host is still in its blackout period or its last report has expired.
 func (r *orcaHostWeight) getWeightIfValid(
 	now int64, cfg *compiled.LoadReportConfig,
 ) (weight uint32, ok bool) {

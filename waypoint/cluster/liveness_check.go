@@ -111,8 +111,8 @@ func (c *Cluster) hasRequestsOrDialsInFlight() bool {
 	return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0
 }
 
-// requestCounts holds the number of requests that were started and the number
-// that received a response.
+// requestAndResponseCounts holds the number of requests that were started and
+// the number that received a response.
 type requestAndResponseCounts struct{ startedRequests, respondedRequests uint64 }
 
 func (f requestAndResponseCounts) sub(g requestAndResponseCounts) requestAndResponseCounts {
@@ -134,9 +134,8 @@ type hostLivenessHistory struct {
 	// Responded between the last two ticks.
 	respondedInLastInterval bool
 	ticksSinceResponse      int
-	// checksBeforeMarkingUnresponsive is the minimum ticksSinceResponse before
-	// the host can be marked as unresponsive. Zero means the default of one
-	// second.
+	// unresponsiveThresholdTicks is the minimum ticksSinceResponse before the
+	// host can be marked as unresponsive. Zero means the default of one second.
 	unresponsiveThresholdTicks int
 	countersBeforeLastResponse struct { // counters one tick before the last response
 		own, all        requestAndResponseCounts
@@ -144,8 +143,8 @@ type hostLivenessHistory struct {
 	}
 	areTunnelPingsUnanswered bool // its tunnel connections ignore PINGs
 	ticksWithoutResponse     int  // ticks with requests but no response
-	// noResponseTicksBeforeNextPing is the value of ticksWithoutResponse after
-	// which a PING is sent or its result is checked.
+	// nextPingDueAtTick is the value of ticksWithoutResponse after which a PING
+	// is sent or its result is checked.
 	nextPingDueAtTick    int
 	isAwaitingPingResult bool // the PING's result is not checked yet
 }
@@ -206,7 +205,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// decayRaisedHostDownThresholds halves the extra time that slow hosts get to
+// halveGracePeriodForSlowHosts halves the extra time that slow hosts get to
 // accept a connection or respond before they are marked as down. The cluster
 // grants extra time when a host that seemed down turns out to be only slow. The
 // method is called once a minute, so the limits gradually return to their

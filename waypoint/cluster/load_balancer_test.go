@@ -70,7 +70,7 @@ func TestPriorityTrafficShares(t *testing.T) {
 	}
 }
 
-// pickedHostSequence picks a host n times and returns the last octets of the
+// pickHostsNTimes picks a host n times and returns the last octets of the
 // picked addresses.
 func pickHostsNTimes(c *Cluster, n int, p PickContext) (s string) {
 	for range n {

@@ -100,8 +100,8 @@ func setLoadMetric(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 	return true
 }
 
-// maxLoadMetric returns the largest value among the named metrics of r. A name
-// such as "named_metrics.*" selects all entries of a map.
+// findLargestORCAMetric returns the largest value among the named metrics of r.
+// A name such as "named_metrics.*" selects all entries of a map.
 func findLargestORCAMetric(r *orcav3.OrcaLoadReport, names []string) float64 {
 	largest := 0.0
 	for _, name := range names {

@@ -284,7 +284,8 @@ func (c *Cluster) checkOutliers() {
 	}
 }
 
-// outcomeCounts counts a host's outcomes during one outlier detection interval.
+// outlierDetectionCounters counts a host's outcomes during one outlier
+// detection interval.
 type outlierDetectionCounters struct{ total, failed atomic.Uint32 }
 
 func (t *outlierDetectionCounters) add(failed bool) {

@@ -98,10 +98,10 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 	return ls
 }
 
-// setCapacityAndPanicMode computes the fraction of traffic that each priority
-// level can accept, and decides which levels are in panic mode, where unhealthy
-// hosts get traffic too. panicThreshold is a percentage; istiod's default of 0
-// disables panic mode.
+// computePriorityLevelHealth computes the fraction of traffic that each
+// priority level can accept, and decides which levels are in panic mode, where
+// unhealthy hosts get traffic too. panicThreshold is a percentage; istiod's
+// default of 0 disables panic mode.
 //
 // As in Envoy, no level panics while the levels together can accept all
 // traffic. If all levels panic, each gets traffic in proportion to its size.

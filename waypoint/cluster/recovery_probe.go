@@ -22,8 +22,8 @@ type hostRecoveryProbe struct {
 	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
 	// the delay between that probe and the one after it.
 	ticksUntilNextProbe, backoffTicks int
-	// hostStateIfConnectSucceeds is the state to which the host returns when it
-	// accepts a connection. That is not always Responsive, because a hung
+	// livenessAfterSuccessfulDial is the state to which the host returns when
+	// it accepts a connection. That is not always Responsive, because a hung
 	// process accepts connections until its backlog is full.
 	livenessAfterSuccessfulDial HostLiveness
 

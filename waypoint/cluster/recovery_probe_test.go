@@ -81,8 +81,8 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 	return c, nil
 }
 
-// dialTimesAndLogSinceLastCall returns the times at which the first endpoint
-// was dialed and the log output, both since the previous call.
+// collectNewDialsAndLogs returns the times at which the first endpoint was
+// dialed and the log output, both since the previous call.
 func (w *livenessFixture) collectNewDialsAndLogs() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
@@ -173,9 +173,9 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 	}
 }
 
-// TestProbesOneAtATime tests the background dials that check whether an
-// unreachable endpoint is back. Only one such dial per endpoint may be in
-// progress. A dial that has been pending for long must be restarted when
+// TestOnlyOneRecoveryProbeRunsPerEndpoint tests the background dials that check
+// whether an unreachable endpoint is back. Only one such dial per endpoint may
+// be in progress. A dial that has been pending for long must be restarted when
 // another endpoint recovers.
 func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
@@ -448,9 +448,9 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	})
 }
 
-// TestMarkAvoidedHosts verifies that max_ejection_percent limits the sum of the
-// hosts that outlier detection ejects and the hosts that are skipped as
-// unresponsive.
+// TestMaxEjectionPercentIncludesUnresponsiveHosts verifies that
+// max_ejection_percent limits the sum of the hosts that outlier detection
+// ejects and the hosts that are skipped as unresponsive.
 func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 	for _, c := range []struct {
 		hosts   string // w: well, s: down, e: ejected, b: s and e

@@ -10,24 +10,24 @@ import (
 // or without verifying the server's name, carries no new request, whether it
 // was idle or busy at the time of the change. Its current requests may finish,
 // unless TLS to the endpoint has been enabled or tightened. See
-// [ConnSettingsVersion.MeetsCurrentTLSRequirements].
+// [ConnSettingsVersion.SatisfiesCurrentTLSConfig].
 
-// A HostDialConfigVersion records which version of a host's connection
-// settings, such as its TLS configuration, was used to open a connection. The
-// version number increases each time these settings change.
+// A ConnSettingsVersion records which version of a host's connection settings,
+// such as its TLS configuration, was used to open a connection. The version
+// number increases each time these settings change.
 type ConnSettingsVersion struct {
 	dialedHost    *Host
 	versionNumber uint32
 }
 
-// CurrentDialConfigVersion returns the current version of the host's connection
-// settings, such as its TLS configuration. Call it before dialing, so that a
-// later change to the settings can be detected.
+// CurrentConnSettingsVersion returns the current version of the host's
+// connection settings, such as its TLS configuration. Call it before dialing,
+// so that a later change to the settings can be detected.
 func (h *Host) CurrentConnSettingsVersion() ConnSettingsVersion {
 	return ConnSettingsVersion{h, h.dialConfigVersion.Load()}
 }
 
-// MeetsCurrentTLSRequirements reports whether a long-lived stream, such as a
+// SatisfiesCurrentTLSConfig reports whether a long-lived stream, such as a
 // WebSocket or a TCP session, may continue on a connection that was opened with
 // the settings version w. It returns false if TLS to the endpoint has since
 // been enabled or made stricter.
@@ -35,7 +35,7 @@ func (w ConnSettingsVersion) SatisfiesCurrentTLSConfig() bool {
 	return w.dialedHost == nil || w.versionNumber >= w.dialedHost.oldestVersionWithCurrentTLS.Load()
 }
 
-// isLatestVersion reports whether w is still the latest version of the host's
+// isUpToDate reports whether w is still the latest version of the host's
 // connection settings, such as its TLS configuration.
 func (w ConnSettingsVersion) isUpToDate() bool {
 	return w.versionNumber == w.dialedHost.dialConfigVersion.Load()
@@ -62,7 +62,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.closeIdleConnsLocked()
 }
 
-// updateTightensUpstreamTLS reports whether a configuration update adds or
+// isUpstreamTLSAddedOrChanged reports whether a configuration update adds or
 // changes TLS to an endpoint. Starting to verify the server's name
 // (sanCheckAdded) counts as a change. Removing TLS does not count, because
 // there is then nothing to protect.
@@ -82,8 +82,8 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// closeForReplacement closes h when a configuration update creates a new Host
-// for the same endpoint. The argument tightened must be true if the update
+// closeWhenReplacedByNewHost closes h when a configuration update creates a new
+// Host for the same endpoint. The argument tightened must be true if the update
 // enabled TLS to the endpoint or made TLS stricter. In that case, long-lived
 // streams to h, such as WebSockets, must also end.
 func (h *Host) closeWhenReplacedByNewHost(tightened bool) {

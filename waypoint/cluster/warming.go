@@ -14,10 +14,10 @@ type warmingState struct {
 	deadline time.Time
 }
 
-// warmingStateAfterConfigUpdate returns the state of the cluster's wait for its
-// first endpoints (warming) under the new configuration cfg. It returns nil if
-// the cluster need not wait. The argument last is the wait in progress, or nil.
-// A wait in progress keeps its deadline.
+// computeNextWarmingState returns the state of the cluster's wait for its first
+// endpoints (warming) under the new configuration cfg. It returns nil if the
+// cluster need not wait. The argument last is the wait in progress, or nil. A
+// wait in progress keeps its deadline.
 func (c *Cluster) computeNextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:
@@ -28,7 +28,8 @@ func (c *Cluster) computeNextWarmingState(last *warmingState, cfg *compiled.Clus
 	return &warmingState{done: make(chan struct{}), deadline: time.Now().Add(c.manager.opts.ClusterWarmingTimeout)}
 }
 
-// wait blocks until the cluster is warm or the deadline has passed.
+// waitUntilWarmOrDeadline blocks until the cluster is warm or the deadline has
+// passed.
 func (w *warmingState) waitUntilWarmOrDeadline() {
 	select {
 	case <-w.done:

@@ -79,9 +79,9 @@ func (c *ResourceValidator) markValid(h uint64) {
 	c.recentValidConfigHashes[h] = struct{}{}
 }
 
-// checkUnlessCached calls the function check unless the piece of configuration
-// with hash h is known to be valid. If that function adds no error to v, h is
-// cached as valid.
+// validateUnlessKnownValid calls the function check unless the piece of
+// configuration with hash h is known to be valid. If that function adds no
+// error to v, h is cached as valid.
 func (c *ResourceValidator) validateUnlessKnownValid(v *validationErrorCollector, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
@@ -204,8 +204,8 @@ func (c *ResourceValidator) checkListener(
 	return &lazyDecodedListener{listener: l, undecodedFilterChains: chains}, nil
 }
 
-// hashChainName returns the hash of a serialized filter chain's name, or 0 if
-// it has no name.
+// computeFilterChainNameHash returns the hash of a serialized filter chain's
+// name, or 0 if it has no name.
 func (c *ResourceValidator) computeFilterChainNameHash(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {

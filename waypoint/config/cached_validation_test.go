@@ -23,8 +23,8 @@ func formatErrors(ps []*ValidationError) string {
 	return strings.Join(lines, "\n")
 }
 
-// allValidationErrors returns the validation errors of a serialized resource,
-// including those of its filter chains.
+// validateResourceAndChains returns the validation errors of a serialized
+// resource, including those of its filter chains.
 func (c *ResourceValidator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
 	return append(problems, filterChainValidationErrors(r)...)

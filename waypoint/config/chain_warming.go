@@ -25,11 +25,11 @@ const (
 	wasmModuleWaitTimeout = 5 * time.Minute
 )
 
-// chainWarmingState is the state of a filter chain that is waiting for
+// warmingFilterChain is the state of a filter chain that is waiting for
 // resources.
 type warmingFilterChain struct {
 	startedAt time.Time
-	// chainServingUntilWarm serves until the chain is warm. It is nil if the
+	// previousActiveChain serves until the chain is warm. It is nil if the
 	// chain is new or its previous version failed closed.
 	previousActiveChain *compiled.Chain
 }

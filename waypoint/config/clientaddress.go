@@ -16,8 +16,9 @@ import (
 	xffv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/original_ip_detection/xff/v3"
 )
 
-// compileAddressDetectors compiles original_ip_detection_extensions. Any error
-// makes the chain fail closed, because policies depend on the client's address.
+// compileOriginalIPDetection compiles original_ip_detection_extensions. Any
+// error makes the chain fail closed, because policies depend on the client's
+// address.
 func (c *filterChainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {

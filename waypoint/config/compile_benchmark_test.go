@@ -98,10 +98,10 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 }
 
 // splitIntoRawFields returns the serialized resource r as one byte slice per
-// top-level protobuf field, in Resource.SerializedTopLevelFields. The xDS
-// client delivers large resources in this form. The map sharedFields interns
-// the slices across calls, so equal fields share memory. If r is malformed, it
-// is returned unchanged.
+// top-level protobuf field, in Resource.SerializedProtoFields. The xDS client
+// delivers large resources in this form. The map sharedFields interns the
+// slices across calls, so equal fields share memory. If r is malformed, it is
+// returned unchanged.
 func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {

@@ -47,9 +47,9 @@ func newCompileCache() compiledResourceCache {
 	}
 }
 
-// A contentDigest identifies the serialized bytes of a piece of configuration,
-// such as one of thousands of endpoints. It is the first half of their SHA-256
-// hash.
+// A serializedConfigHash identifies the serialized bytes of a piece of
+// configuration, such as one of thousands of endpoints. It is the first half of
+// their SHA-256 hash.
 type serializedConfigHash [16]byte
 
 func computeDigest(b []byte) (d serializedConfigHash) {
@@ -76,7 +76,7 @@ type xdsResourceDependency struct {
 	serializedResource []byte
 }
 
-// An internalListenerDependency records that the compiler looked up an internal
+// An internalListenerLookup records that the compiler looked up an internal
 // listener by name, and which listener it found. A later push repeats the
 // lookup to detect whether the listener has changed.
 type internalListenerLookup struct {
@@ -85,7 +85,7 @@ type internalListenerLookup struct {
 }
 
 // A resolvedInternalListener is the result of looking up an Envoy internal
-// listener by name. The field chainSelectingListener is set if the listener
+// listener by name. The field listenerWithFilterChains is set if the listener
 // serves connections with its own filter chains. The field tunnelingListener is
 // set if the listener sends them into a CONNECT tunnel, as connect_originate
 // does. Both are nil if the listener does not exist.

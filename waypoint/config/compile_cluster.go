@@ -53,8 +53,8 @@ type compiledClusterSettings struct {
 	secrets                []SecretRef
 	xdsFieldStats          []*xdsFieldSupportStats
 	reportNotes            []string
-	// lastGoodFallback is non-nil if this is an older version, kept because the
-	// newest one cannot be applied.
+	// fallbackToOlderVersion is non-nil if this is an older version, kept
+	// because the newest one cannot be applied.
 	fallbackToOlderVersion *pendingClusterUpdate
 	// securitySettingsFailedToCompile is true if the settings that secure
 	// upstream connections could not be compiled.
@@ -123,7 +123,7 @@ func (g *configCompilation) updateCachedClusterSettings(name string, r Resource)
 
 // compileClusterSettings compiles the serialized xDS Cluster raw, except for
 // its endpoints. Many clusters differ only in a few fields such as the name
-// (see [clusterSpecificFieldNumbers]). The settings that such clusters have in
+// (see [protoFieldsUniqueToCluster]). The settings that such clusters have in
 // common are compiled only once.
 func (g *configCompilation) compileClusterSettings(name string, raw []byte) *compiledClusterSettings {
 	failed := func(err error) *compiledClusterSettings {
@@ -163,7 +163,7 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 	return b
 }
 
-// clusterSpecificFieldNumbers lists the protobuf field numbers of the xDS
+// protoFieldsUniqueToCluster lists the protobuf field numbers of the xDS
 // Cluster fields that differ from cluster to cluster, such as the name. The
 // remaining fields are often identical, for example for all Services without a
 // DestinationRule. The compiler compiles identical remaining fields only once.
@@ -172,7 +172,7 @@ var protoFieldsUniqueToCluster = protoFieldNumbers(&clusterv3.Cluster{}, "name",
 
 // compileCommonClusterFields compiles the fields of c that are often identical
 // across clusters, such as timeouts and load balancing. It skips per-cluster
-// fields such as the name (see [clusterSpecificFieldNumbers]). After any error,
+// fields such as the name (see [protoFieldsUniqueToCluster]). After any error,
 // the whole cluster fails closed, and requests to it get a 503.
 func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *compiledClusterSettings {
 	b := &compiledClusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
@@ -230,10 +230,10 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 	return b
 }
 
-// copyForCluster returns a copy of b with the name, metadata and endpoint
-// source of the cluster c filled in. The receiver b holds only the settings
-// that many clusters have in common. See [clusterSpecificFieldNumbers] for the
-// fields that come from c.
+// cloneWithNameAndEndpoints returns a copy of b with the name, metadata and
+// endpoint source of the cluster c filled in. The receiver b holds only the
+// settings that many clusters have in common. See [protoFieldsUniqueToCluster]
+// for the fields that come from c.
 func (b *compiledClusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *compiledClusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),

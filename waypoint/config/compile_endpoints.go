@@ -234,8 +234,8 @@ func (l *endpointBuilder) addHBONEEndpoint(
 	return nil
 }
 
-// forwardToOriginalDst returns the settings for a cluster that tunnels each
-// connection to the client's original destination, such as Istio's "encap"
+// compileTunnelToOriginalDst returns the settings for a cluster that tunnels
+// each connection to the client's original destination, such as Istio's "encap"
 // cluster. The only endpoint of such a cluster is the internal listener p,
 // which opens the CONNECT tunnel. The argument t is the cluster's transport
 // socket.

@@ -41,8 +41,8 @@ type matcherCompiler struct {
 	// chainRefs records the chain names that were resolved.
 	chainRefs []filterChainRef
 
-	// prevIPRanges holds the IP ranges of the previous compilation, for reuse.
-	// ipRanges collects those of this compilation.
+	// ipRangesFromPreviousPush holds the IP ranges of the previous compilation,
+	// for reuse. ipRanges collects those of this compilation.
 	ipRangesFromPreviousPush previouslyCompiledItems[compiledIPRange]
 	ipRanges                 []*compiledIPRange
 	// ipMatcherFieldStats covers the IPMatcher, which is skipped when the

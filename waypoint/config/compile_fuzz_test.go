@@ -137,7 +137,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	}
 }
 
-// checkFailClosedResourcesUnusable verifies that the resources in p that fail
+// assertFailedResourcesCannotServe verifies that the resources in p that fail
 // closed cannot serve traffic, even if a caller forgets to check their
 // ConfigErr.
 func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {

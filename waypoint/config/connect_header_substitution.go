@@ -86,8 +86,8 @@ func (f substitutionFormatString) eval(e *internalListenerConnInfo) (value strin
 	return b.String(), ok
 }
 
-// variesPerConnection reports whether Envoy could expand the format string f
-// differently for each connection. That is the case if f reads a filter state
+// readsUnknownFilterState reports whether Envoy could expand the format string
+// f differently for each connection. That is the case if f reads a filter state
 // key other than those in knownFilterStateKeys. gowaypoint cannot support such
 // a format string, because it expands f only once per endpoint.
 func (f substitutionFormatString) readsUnknownFilterState() bool {
@@ -107,14 +107,14 @@ var knownFilterStateKeys = map[string]bool{
 	filter.OriginalDstLocalKey: true, "istio.double_hbone.hbone_target_address": true, "io.istio.baggage": true,
 }
 
-// An internalConnectionAttributes holds the original destination, endpoint
-// metadata and filter state of a connection to an internal listener. In Envoy,
-// the listener's filters read these values at run time. gowaypoint uses them at
+// An internalListenerConnInfo holds the original destination, endpoint metadata
+// and filter state of a connection to an internal listener. In Envoy, the
+// listener's filters read these values at run time. gowaypoint uses them at
 // compile time to expand format strings.
 type internalListenerConnInfo struct {
 	localAddr        netip.AddrPort // restored original destination, if valid
 	endpointMetadata *corev3.Metadata
-	// internalUpstreamTransport determines which namespaces of endpointMetadata
+	// upstreamTransportSocket determines which namespaces of endpointMetadata
 	// are passed to the listener.
 	upstreamTransportSocket *transportSocket
 	filterState             map[string]filterStateValue

@@ -45,8 +45,8 @@ type decodedAny struct {
 // same messages that the compiler used.
 type protoAnyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// skipWhenCountingFields holds the Anys that the field counter must skip,
-	// because their content is counted separately.
+	// anysExcludedFromFieldCounts holds the Anys that the field counter must
+	// skip, because their content is counted separately.
 	anysExcludedFromFieldCounts map[*anypb.Any]bool
 }
 
@@ -54,7 +54,7 @@ func newAnyDecoder() *protoAnyDecoder {
 	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, anysExcludedFromFieldCounts: map[*anypb.Any]bool{}}
 }
 
-// excludeFromXDSFieldCounts marks the Any message a so that the search for
+// skipUnsupportedFieldCheck marks the Any message a so that the search for
 // unsupported xDS fields skips its contents.
 func (d *protoAnyDecoder) skipUnsupportedFieldCheck(a *anypb.Any) {
 	d.anysExcludedFromFieldCounts[a] = true

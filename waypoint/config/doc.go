@@ -22,15 +22,15 @@
 // The code follows the structure of the configuration:
 //   - compiler.go compiles listeners and then clusters.
 //   - compile_listener.go compiles a socket listener or an internal listener,
-//     with listenerfilter.go, chainmatcher.go and ipmatcher.go.
+//     with listenerfilter.go, compile_filter_chain_matcher.go and ipmatcher.go.
 //   - filter_chain.go compiles a filter chain and its network filters. HTTP
-//     chains continue in hcm_shared.go, hcm.go and httpfilter.go. Package route
-//     compiles the routes.
+//     chains continue in hcm_settings_cache.go, hcm.go and httpfilter.go.
+//     Package route compiles the routes.
 //   - compile_cluster.go compiles a cluster, with breakers_and_outliers.go,
 //     lbpolicy.go, upstream_http_options.go and transport_socket.go.
 //   - compile_endpoints.go compiles a cluster's endpoints and their hops.
 //   - tunnel_forwarder.go compiles a tunnel forwarder, with
-//     tunnel_connection_layers.go and tunnel_format_string.go.
+//     internal_listener_tunneling.go and connect_header_substitution.go.
 //
 // Other files apply to all of these stages:
 //   - compile_cache.go records the inputs of each compiled part, so that the

@@ -15,7 +15,7 @@ import (
 
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
 // a ServiceEntry with resolution DYNAMIC_DNS.
-// [compiledClusterSettings.setDynamicDNSTransportAndPort] adds the transport
+// [compiledClusterSettings.configureDynamicDNSDialing] adds the transport
 // socket later.
 func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
@@ -42,7 +42,7 @@ func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clus
 	return nil
 }
 
-// setDynamicDNSTransportAndPort sets the connection layers, such as TLS, that a
+// configureDynamicDNSDialing sets the connection layers, such as TLS, that a
 // dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
 // port. As in Envoy, that port is 443 if the connection uses TLS, and 80
 // otherwise.

@@ -141,7 +141,7 @@ func (c *filterChainCompiler) compileExecuteAction(
 	return action, nil
 }
 
-// appendFilterNestedInMatcher compiles a filter inside an ExtensionWithMatcher
+// compileAndAppendNestedFilter compiles a filter inside an ExtensionWithMatcher
 // and appends it to list, unless it has no effect.
 func (c *filterChainCompiler) compileAndAppendNestedFilter(
 	list []filter.HTTPFilter, name string, packed *anypb.Any, h *compiled.HTTPManager,

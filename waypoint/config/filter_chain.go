@@ -56,7 +56,7 @@ type filterChainCompiler struct {
 	dependencyRecorder *dependencyRecorder
 	chainBeingBuilt    *compiledFilterChain
 	errs               []error
-	// referencedXDSMessages holds messages from other resources whose fields
+	// protosFromOtherResources holds messages from other resources whose fields
 	// are counted as part of this chain.
 	protosFromOtherResources []proto.Message
 	// sniDynamicForwardProxyPort is the port of the sni_dynamic_forward_proxy
@@ -70,7 +70,7 @@ type filterChainCompiler struct {
 	// disables.
 	disabledFilters        []string
 	filtersToggledByRoutes map[string]bool
-	// filterRecheckInfos has one element for each compiled HTTP filter.
+	// accessControlInfoPerFilter has one element for each compiled HTTP filter.
 	accessControlInfoPerFilter []filterAccessControlInfo
 	// filtersWithPerRouteConfig holds the names of the filters that a route
 	// configures.
@@ -168,11 +168,11 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	}
 }
 
-// failIfReadsMongoOrZKMetadata makes the filter chain fail closed if a network
-// filter in fs reads dynamic metadata from an earlier zookeeper_proxy or
-// mongo_proxy filter. gowaypoint does not parse those protocols and never sets
-// that metadata. A DENY rule that depends on the metadata would therefore never
-// match.
+// rejectMongoOrZooKeeperMetadata makes the filter chain fail closed if a
+// network filter in fs reads dynamic metadata from an earlier zookeeper_proxy
+// or mongo_proxy filter. gowaypoint does not parse those protocols and never
+// sets that metadata. A DENY rule that depends on the metadata would therefore
+// never match.
 func (c *filterChainCompiler) rejectMongoOrZooKeeperMetadata(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string

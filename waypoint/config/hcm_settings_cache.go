@@ -16,13 +16,13 @@ const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.Htt
 // filters, tracing and options, unless a policy targets one Service.
 var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// A commonSettingsCache avoids compiling the same settings repeatedly within
+// A compiledSettingsCache avoids compiling the same settings repeatedly within
 // one compilation. It holds the HTTP connection manager and cluster settings
 // that several filter chains or clusters have in common, keyed by their
 // serialized bytes. Each compilation starts with an empty cache, so no entry
 // outlives the chains and clusters that use it.
 type compiledSettingsCache struct {
-	// compiledHCMsByConfig holds each distinct http_connection_manager,
+	// httpConnManagersByConfig holds each distinct http_connection_manager,
 	// compiled without its routes. All chains with that manager share its
 	// filters, loggers and tracer.
 	httpConnManagersByConfig map[string]*filterChainCompiler

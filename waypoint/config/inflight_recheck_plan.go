@@ -16,10 +16,10 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 )
 
-// A filterAccessControlRole classifies a filter by its effect on access: the
-// filter can deny requests, can change request attributes that later filters
-// read, or does neither. When a push changes the filter, the class determines
-// whether in-flight requests are affected. See package recheck.
+// A filterEffectOnAuthorization classifies a filter by its effect on access:
+// the filter can deny requests, can change request attributes that later
+// filters read, or does neither. When a push changes the filter, the class
+// determines whether in-flight requests are affected. See package recheck.
 type filterEffectOnAuthorization uint8
 
 const (
@@ -75,11 +75,11 @@ func accessControlRoleOfFilterType(configType string) filterEffectOnAuthorizatio
 	return filterRoleAccessControl
 }
 
-// A filterRecheckInfo holds the facts about one filter that decide whether
-// in-flight requests may continue after a configuration change. These include a
-// hash of the filter's configuration, and whether the filter can deny or modify
-// requests. The entries of a chain are collected in a
-// [recheck.AccessControlFilters].
+// A filterAccessControlInfo holds the facts about one filter that decide
+// whether in-flight requests may continue after a configuration change. These
+// include a hash of the filter's configuration, and whether the filter can deny
+// or modify requests. The entries of a chain are collected in a
+// [recheck.AccessControlFilterList].
 type filterAccessControlInfo struct {
 	configHash        recheck.FilterConfigHash
 	accessControlRole filterEffectOnAuthorization
@@ -117,7 +117,7 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessCo
 	return entry
 }
 
-// addToAccessFilters adds the filter that e describes to p. After a
+// appendToAccessControlList adds the filter that e describes to p. After a
 // configuration change, the proxy compares the old and new p to decide whether
 // in-flight requests may continue. The result is true if the filter was added
 // as one that can reject requests or change their attributes.
@@ -135,10 +135,10 @@ func (e filterAccessControlInfo) appendToAccessControlList(p *recheck.AccessCont
 	return e.accessControlRole != filterRolePassive
 }
 
-// addRouteConfigToAccessFilters makes changes to per-route filter settings
-// apply to in-flight requests. It includes those settings in h.RecheckPlan, the
-// list of filters that is compared before and after a push. It does nothing
-// unless a route configures or disables a filter. It must run before
+// trackPerRouteFilterConfig makes changes to per-route filter settings apply to
+// in-flight requests. It includes those settings in h.RecheckPlan, the list of
+// filters that is compared before and after a push. It does nothing unless a
+// route configures or disables a filter. It must run before
 // applyPerRouteFilterToggles replaces the filters.
 //
 // The proxy does not route an in-flight request again after a push. Any change

@@ -62,8 +62,8 @@ type connectHeader struct {
 
 // A connectTunnelCluster is the cluster to which an internal listener such as
 // connect_originate sends its CONNECT requests. The cluster's endpoint is
-// another such listener if nextTunnelingListener is set, or a fixed address if
-// endpointSocketAddr is set. Otherwise the cluster connects to the original
+// another such listener if targetInternalListener is set, or a fixed address if
+// endpointHostPort is set. Otherwise the cluster connects to the original
 // destination.
 type connectTunnelCluster struct {
 	name                     string
@@ -76,7 +76,7 @@ type connectTunnelCluster struct {
 	serializedLoadAssignment []byte // the EDS resource with the endpoint
 }
 
-// computeConnectionLayers returns the connection layers (TCP, TLS, CONNECT),
+// buildDialStepsToEndpoint returns the connection layers (TCP, TLS, CONNECT),
 // outermost first, that the tunneling listener p uses to reach an endpoint. e
 // holds the endpoint's address, metadata and filter state.
 func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo) ([]compiled.Hop, error) {
@@ -151,7 +151,7 @@ func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo)
 	}), nil
 }
 
-// connectionLayersToCluster returns the steps (TCP dial, TLS handshake, outer
+// buildDialStepsToCluster returns the steps (TCP dial, TLS handshake, outer
 // CONNECT tunnel) that connect the internal listener p to its upstream cluster.
 // The listener sends its own CONNECT request over the resulting connection. The
 // argument shared holds the filter state that is shared with the upstream.

@@ -46,7 +46,7 @@ type cidrPrefixMatch struct {
 	chainsByPort              *compiled.PortMatch
 }
 
-// serializedIPMatcher returns the serialized IPMatcher in a, unwrapping a
+// extractIPMatcherBytes returns the serialized IPMatcher in a, unwrapping a
 // TypedStruct if necessary.
 func (m *matcherCompiler) extractIPMatcherBytes(a *anypb.Any) ([]byte, error) {
 	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
@@ -110,7 +110,7 @@ func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
 	return r
 }
 
-// stillSelectsSameChains reports whether the IP matcher entry r, compiled for
+// canReuseCompiledIPRange reports whether the IP matcher entry r, compiled for
 // an earlier push, can be reused. That is the case if each filter chain name in
 // r still refers to the same compiled chain.
 func (m *matcherCompiler) canReuseCompiledIPRange(r *compiledIPRange) bool {

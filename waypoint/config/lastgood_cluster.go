@@ -30,21 +30,21 @@ import (
 // (initial_fetch_timeout).
 const secretWaitTimeout = 15 * time.Second
 
-// clusterVersionFallback records why a cluster uses its last good version
-// instead of the newest one.
+// pendingClusterUpdate records why a cluster uses its last good version instead
+// of the newest one.
 type pendingClusterUpdate struct {
 	newestVersionErr error
 	tlsSecretsInUse  []SecretRef // needed by the active version
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
-	// tlsSecretsDeadline is when the newest version becomes active even without
-	// its secrets. Zero means never.
+	// stopWaitingForSecretsAt is when the newest version becomes active even
+	// without its secrets. Zero means never.
 	stopWaitingForSecretsAt time.Time
 }
 
-// timedOutWaitingForSecrets reports whether the cluster has waited too long for
-// its TLS secrets. Its newest version then becomes active without them.
+// hasSecretWaitTimedOut reports whether the cluster has waited too long for its
+// TLS secrets. Its newest version then becomes active without them.
 func (h *pendingClusterUpdate) hasSecretWaitTimedOut() bool {
 	return !h.stopWaitingForSecretsAt.IsZero() && !time.Now().Before(h.stopWaitingForSecretsAt)
 }
@@ -144,7 +144,7 @@ func (b *compiledClusterSettings) securitySettingsKey() string {
 	return s.String()
 }
 
-// secretsOfActiveVersion returns the secrets that the active version of the
+// listTLSSecretsInUse returns the secrets that the active version of the
 // cluster needs.
 func (b *compiledClusterSettings) listTLSSecretsInUse() []SecretRef {
 	if b.fallbackToOlderVersion != nil {
@@ -168,14 +168,14 @@ func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
 	return errors.Join(errs...)
 }
 
-// secretsArrivedOrTimedOut reports whether the cluster b was waiting for
-// secrets and they have now arrived, or the wait has timed out.
+// isDoneWaitingForSecrets reports whether the cluster b was waiting for secrets
+// and they have now arrived, or the wait has timed out.
 func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) bool {
 	return b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 &&
 		(b.fallbackToOlderVersion.hasSecretWaitTimedOut() || g.checkSecrets(b.fallbackToOlderVersion.awaitedSecrets) == nil)
 }
 
-// NextResourceWaitDeadline returns the earliest time at which a cluster stops
+// NextWarmingDeadline returns the earliest time at which a cluster stops
 // waiting for its secrets, or a filter chain for its missing resources. The
 // caller must compile again at that time. It returns the zero time if nothing
 // is waiting.

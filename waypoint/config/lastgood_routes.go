@@ -34,7 +34,7 @@ import (
 // A cluster keeps its previous version while its newest version is unsupported.
 // See lastgood_cluster.go.
 
-// fallBackToLastGoodRoutesAndWarm performs the last two steps for the newly
+// applyRouteFallbackAndWarming performs the last two steps for the newly
 // compiled filter chain ch. If ch is invalid, it tries to keep serving with the
 // last valid routes. If ch needs a resource that has not arrived, it marks ch
 // as waiting (warming). The argument last is the previous version of the chain,

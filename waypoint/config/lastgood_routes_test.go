@@ -31,8 +31,8 @@ func newPushSimulator(t *testing.T) *pushSimulator {
 	return &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), loadSampleResources(t)}
 }
 
-// editHCM applies change to the connection manager of the named chain of
-// main_internal.
+// editHTTPConnManager applies change to the connection manager of the named
+// chain of main_internal.
 func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()
 	found := false

@@ -57,10 +57,10 @@ func (d *protoAnyDecoder) compileListenerFilter(out *compiled.InternalListener, 
 
 const numPorts = 1 << 16
 
-// portsWithListenerFilterDisabled returns the set of destination ports that
-// match p, the filter_disabled predicate of a listener filter. Instead of
-// testing every port, it evaluates p only at the start and end of each port
-// range in p, because the result cannot change in between.
+// findPortsMatchingPredicate returns the set of destination ports that match p,
+// the filter_disabled predicate of a listener filter. Instead of testing every
+// port, it evaluates p only at the start and end of each port range in p,
+// because the result cannot change in between.
 func findPortsMatchingPredicate(
 	p *listenerv3.ListenerFilterChainMatchPredicate,
 ) (out compiled.PortSet, err error) {

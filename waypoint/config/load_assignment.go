@@ -132,10 +132,10 @@ func sortByteRanges(b []byte, parts [][2]int) {
 	}
 }
 
-// splitLoadAssignment decodes the ClusterLoadAssignment in r, except for its
-// endpoints, which stay serialized. If a [ResourceValidator] has already done
-// this work, the first call returns that result and removes it from r. Later
-// calls decode the resource again.
+// decodeLoadAssignmentLazily decodes the ClusterLoadAssignment in r, except for
+// its endpoints, which stay serialized. If a [ResourceValidator] has already
+// done this work, the first call returns that result and removes it from r.
+// Later calls decode the resource again.
 func (r Resource) decodeLoadAssignmentLazily() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
@@ -191,7 +191,7 @@ type compiledEndpoint struct {
 	xdsFieldStats *xdsFieldSupportStats
 }
 
-// compileLargeAssignment compiles the endpoints of the large
+// compileEndpointsIncrementally compiles the endpoints of the large
 // ClusterLoadAssignment a and stores them in the argument out. Unchanged
 // endpoints are reused from the previous push, unless the cluster or an
 // internal listener that they refer to has changed. The result counts the xDS

@@ -32,8 +32,8 @@ func mustAny(t *testing.T, m proto.Message) *anypb.Any {
 	return a
 }
 
-// emptyTypedStruct returns an empty TypedStruct configuration of the named
-// type.
+// newEmptyFilterConfigOfType returns an empty TypedStruct configuration of the
+// named type.
 func newEmptyFilterConfigOfType(t *testing.T, name string) *anypb.Any {
 	t.Helper()
 	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})

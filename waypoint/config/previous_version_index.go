@@ -2,7 +2,7 @@ package config
 
 import "slices"
 
-// A previousListenerIndex finds the compiled filter chains or IP ranges of a
+// A previouslyCompiledItems finds the compiled filter chains or IP ranges of a
 // listener from the previous push, so that the compiler can reuse them. The key
 // is the name for a filter chain, and the serialized bytes for an IP range.
 //
@@ -17,9 +17,9 @@ type previouslyCompiledItems[T any] struct {
 	positionByKey        map[string]int
 }
 
-// maxLinearSearchesBeforeIndexing is how many lookups a [previousListenerIndex]
-// performs by linear search before it switches to a map. Building the map costs
-// about as much as this number of linear searches.
+// maxLinearSearchesBeforeIndexing is how many lookups a
+// [previouslyCompiledItems] performs by linear search before it switches to a
+// map. Building the map costs about as much as this number of linear searches.
 const maxLinearSearchesBeforeIndexing = 4
 
 // findByKey returns the filter chain or IP range with the given key that was
@@ -41,7 +41,7 @@ func (e *previouslyCompiledItems[T]) findByKey(key []byte) *T {
 	return e.elements[at]
 }
 
-// getOrBuildPositionMap returns a map from each key to its index in e.elements
+// getOrBuildIndexByKey returns a map from each key to its index in e.elements
 // plus one, so that 0 means not found. For a duplicate key, the first element
 // wins. The map is built on first use.
 func (e *previouslyCompiledItems[T]) getOrBuildIndexByKey() map[string]int {

@@ -14,7 +14,7 @@ import (
 // concatenation of a message's serialized fields is a valid serialization, so
 // both halves decode as the original type.
 
-// A WireField is one field of a serialized protobuf message.
+// A SerializedProtoField is one field of a serialized protobuf message.
 type SerializedProtoField struct {
 	Number       protowire.Number
 	BytesWithTag []byte // the whole field, including its tag
@@ -45,14 +45,14 @@ func ForEachWireField(raw []byte, f func(SerializedProtoField)) error {
 	return nil
 }
 
-// A protoFieldSplitter divides a serialized protobuf message into selected
+// A serializedProtoSplitter divides a serialized protobuf message into selected
 // fields and all other fields. It reuses its two output buffers for each
 // message.
 type serializedProtoSplitter struct{ selectedFields, remainingFields []byte }
 
-// extractFieldsByNumber separates the fields of raw that have the given numbers
-// from the rest, preserving their order. The results are valid until the next
-// call.
+// partitionByFieldNumber separates the fields of raw that have the given
+// numbers from the rest, preserving their order. The results are valid until
+// the next call.
 func (c *serializedProtoSplitter) partitionByFieldNumber(
 	raw []byte, numbers []protowire.Number,
 ) (selected, rest []byte, err error) {

@@ -8,15 +8,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// internalListenerLoops holds the state for detecting routing loops among
+// routingLoopDetector holds the state for detecting routing loops among
 // internal listeners. In a loop, a listener routes to a cluster that leads back
 // to the same listener, directly or through other listeners. Clusters that are
 // part of a loop fail closed.
 type routingLoopDetector struct {
-	// internalListenerClusters holds the clusters whose endpoint is a
+	// clustersToInternalListeners holds the clusters whose endpoint is a
 	// chain-selecting internal listener. Only these can be on a cycle.
 	clustersToInternalListeners map[string]*compiled.Cluster
-	// loopingClusterReplacements holds the fail-closed replacements for the
+	// failClosedClustersByName holds the fail-closed replacements for the
 	// clusters on a cycle.
 	failClosedClustersByName map[string]*compiled.Cluster
 }

@@ -55,9 +55,9 @@ type UnappliedResource struct {
 	// ServesLastGoodVersion is true if the last good version serves instead.
 	// Otherwise the part fails closed.
 	ServesLastGoodVersion bool
-	// NotifyIstiod is true if the failure should be reported to istiod, because
-	// Envoy would also reject the part or because an earlier version of it
-	// worked.
+	// ShouldReportToIstiod is true if the failure should be reported to istiod,
+	// because Envoy would also reject the part or because an earlier version of
+	// it worked.
 	ShouldReportToIstiod bool
 	// TypeURL and Name identify the xDS resource that is or contains the part.
 	TypeURL, Name string
@@ -71,7 +71,7 @@ type IgnoredSettingWarning struct {
 	Text                string `json:"text"`
 }
 
-// A UnsupportedFieldInResource is one use of an unsupported xDS field, together
+// A UnsupportedFieldOccurrence is one use of an unsupported xDS field, together
 // with the resource and filter chain that set it. [Report.UnsupportedFields]
 // aggregates these by field.
 type UnsupportedFieldOccurrence struct {

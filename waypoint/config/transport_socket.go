@@ -32,9 +32,9 @@ type transportSocket struct {
 	configErr error
 }
 
-// forwardsMetadataNamespace reports whether namespace is listed in the
-// transport socket's passthrough_metadata. An internal listener can read an
-// endpoint's metadata only in the listed namespaces.
+// isInPassthroughMetadata reports whether namespace is listed in the transport
+// socket's passthrough_metadata. An internal listener can read an endpoint's
+// metadata only in the listed namespaces.
 func (t *transportSocket) isInPassthroughMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
 }

@@ -32,7 +32,7 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *pro
 	return err == nil && ok && tcp.GetTunnelingConfig() != nil
 }
 
-// compileTunnelForwarder compiles an internal listener that sends each
+// compileTunnelingListener compiles an internal listener that sends each
 // connection into a CONNECT tunnel, such as connect_originate. The listener's
 // upstream cluster is looked up later, by
 // [configCompilation.resolveTunnelingListener]. The argument baggage is the
@@ -106,9 +106,9 @@ func (p *tunnelingListener) addBaggage(e decodedAny, baggage string) {
 	}
 }
 
-// addFilterState compiles m, the configuration of a set_filter_state network
-// filter. It adds the filter's keys and values to p, an internal listener that
-// opens CONNECT tunnels.
+// compileSetFilterStateConfig compiles m, the configuration of a
+// set_filter_state network filter. It adds the filter's keys and values to p,
+// an internal listener that opens CONNECT tunnels.
 func (p *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
@@ -150,7 +150,7 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 	return nil
 }
 
-// resolveInternalListeners determines for each internal listener whether it
+// classifyInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
 // the results in g.internalListenersByName.
 func (g *configCompilation) classifyInternalListeners() {

@@ -70,9 +70,9 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	}
 }
 
-// packagesToSearchForXDSField returns the import paths to search for code that
-// reads an xDS field. Its argument is the field's implementation as listed in
-// fields.txt, the table of supported xDS fields, for example
+// findPackagesImplementingField returns the import paths to search for code
+// that reads an xDS field. Its argument is the field's implementation as listed
+// in fields.txt, the table of supported xDS fields, for example
 // "compiled.Cluster.Outlier".
 //
 // For a name in package config or compiled, the result is just package config.
@@ -135,11 +135,10 @@ func goFieldNameForProtoField(t reflect.Type, field string) (string, bool) {
 	return "", false
 }
 
-// A typeCheckedPackages holds the results of type-checking this module's
-// packages.
+// A goSourceIndex holds the results of type-checking this module's packages.
 type goSourceIndex struct {
 	imports map[string][]string
-	// usedIdentifiersByPackage maps each package to the identifiers that it
+	// symbolsUsedByEachPackage maps each package to the identifiers that it
 	// uses, in the forms "import path.Type.Method", "import path.Type.Field"
 	// and "import path.Type".
 	symbolsUsedByEachPackage map[string]map[string]bool

@@ -34,8 +34,8 @@ type xdsFieldCounter struct {
 	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule
 	rulesByPath  map[string]*xdsfields.FieldSupportRule
-	// cachedStatsByFieldCounts interns the results that have no unsupported
-	// fields, by their counts.
+	// internedStats interns the results that have no unsupported fields, by
+	// their counts.
 	internedStats map[fieldCountBySupportLevel]*xdsFieldSupportStats
 }
 
@@ -65,7 +65,7 @@ type unsupportedFieldOccurrences struct {
 	exampleValue string
 }
 
-// unsafeUnsupportedFieldsError returns an error if the configuration sets an
+// checkForFieldsUnsafeToIgnore returns an error if the configuration sets an
 // unsupported xDS field that is unsafe to ignore. The argument ts records which
 // fields are set. The error lists all such fields, except those for which other
 // code, such as the route compiler, already fails closed.
@@ -266,16 +266,16 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 	w.walkMessage(e.Message.ProtoReflect())
 }
 
-// perConnectionHeaderValueLabel selects the line "headers_to_add = (per
-// connection)" in fields.txt, the table of supported xDS fields. That line
-// applies if the value of a CONNECT request header could differ for each
-// connection, which the proxy does not support.
+// dynamicHeaderRuleKey selects the line "headers_to_add = (per connection)" in
+// fields.txt, the table of supported xDS fields. That line applies if the value
+// of a CONNECT request header could differ for each connection, which the proxy
+// does not support.
 const dynamicHeaderRuleKey = "(per connection)"
 
-// repeatedFieldRuleLabel returns "(per connection)" if m is a tunneling_config
-// that adds a header whose value could differ for each connection. Otherwise it
-// returns "". A non-empty result selects a separate line for headers_to_add in
-// fields.txt, the table of supported xDS fields.
+// selectRuleKeyForHeadersToAdd returns "(per connection)" if m is a
+// tunneling_config that adds a header whose value could differ for each
+// connection. Otherwise it returns "". A non-empty result selects a separate
+// line for headers_to_add in fields.txt, the table of supported xDS fields.
 func selectRuleKeyForHeadersToAdd(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {

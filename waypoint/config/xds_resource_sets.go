@@ -23,12 +23,12 @@ type Resource struct {
 	// Serialized is the serialized message. It must not be modified. Two
 	// resources are equal if their bytes are equal.
 	Serialized []byte
-	// SerializedTopLevelFields replaces Serialized for a large message, and
-	// holds each of its serialized top-level fields. An unchanged field should
-	// share its memory with the previous version of the resource, so that it
-	// can be recognized without being read. The memory must not be modified
-	// once a ResourceValidator or Compiler has seen it. Compiled Configs do not
-	// refer to it.
+	// SerializedProtoFields replaces Serialized for a large message, and holds
+	// each of its serialized top-level fields. An unchanged field should share
+	// its memory with the previous version of the resource, so that it can be
+	// recognized without being read. The memory must not be modified once a
+	// ResourceValidator or Compiler has seen it. Compiled Configs do not refer
+	// to it.
 	SerializedProtoFields [][]byte
 
 	lazyListener       *lazyDecodedListener // set by a ResourceValidator for a listener

@@ -10,14 +10,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// StatusMayBeFromProxyOrApp reports whether the given HTTP status is commonly
+// IsStatusOriginAmbiguous reports whether the given HTTP status is commonly
 // sent both by the proxy and by applications. A client that receives such a
 // status cannot tell which of the two sent it.
 func IsStatusOriginAmbiguous(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 
-// An appResponseEvent is the log event for a response that came from the
+// A backendResponseLogEvent is the log event for a response that came from the
 // application. It is not a failure, so it is not counted in
 // waypoint_failures_total.
 type backendResponseLogEvent struct{ entry *LogEntry }
@@ -51,7 +51,7 @@ func (l *Log) LogApplicationResponse(c *FailedRequestInfo) {
 	}
 }
 
-// ApplicationResponseCounts returns how many responses
+// BackendResponseCountsByStatus returns how many responses
 // [Log.LogApplicationResponse] has attributed to applications, grouped by
 // status and route, with the most recent group first.
 func (l *Log) BackendResponseCountsByStatus() []FailureCount {

@@ -90,8 +90,8 @@ func (c *FailedRequestInfo) diagnoseNoRoute(f *failures.Failure) {
 	}
 }
 
-// timeoutFieldName returns the name under which the user configures a timeout
-// in the route object o, which is a VirtualService or an HTTPRoute. For
+// userFacingNameOfTimeout returns the name under which the user configures a
+// timeout in the route object o, which is a VirtualService or an HTTPRoute. For
 // example, the setting "timeout" is called "timeouts.request" in an HTTPRoute.
 func userFacingNameOfTimeout(o failures.Object, setting string) string {
 	virtualService := o.Kind == "VirtualService"

@@ -17,10 +17,10 @@ const (
 	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
-// diagnoseSlowestRequestPhase checks whether a request that timed out was
-// delayed before the endpoint had received all of it. Examples are an injected
-// fault delay and a slow upload by the client. If so, it stores the source of
-// the delay in f.Phase. If the client disconnected while waiting, it may also
+// identifyCauseOfDelay checks whether a request that timed out was delayed
+// before the endpoint had received all of it. Examples are an injected fault
+// delay and a slow upload by the client. If so, it stores the source of the
+// delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
 func (c *FailedRequestInfo) identifyCauseOfDelay(f *failures.Failure) {
 	r := c.TelemetryRecord

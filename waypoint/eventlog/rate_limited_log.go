@@ -118,7 +118,7 @@ func New(log *slog.Logger) *RateLimitedLog {
 //
 // Each line includes one example event. If the next line for k still needs its
 // example, CountEvent returns the key's counter, and the caller must call
-// [EventGroupCounter.SetExampleAndQueueLogLine] on it. Otherwise CountEvent
+// [EventGroupCounter.EnqueueEventForLogging] on it. Otherwise CountEvent
 // returns nil.
 func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	now := time.Now()
@@ -135,8 +135,8 @@ func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	return t
 }
 
-// SetExampleAndQueueLogLine sets e as the example event to show in the
-// counter's next log line, and queues that line for writing. Call it when
+// EnqueueEventForLogging sets e as the example event to show in the counter's
+// next log line, and queues that line for writing. Call it when
 // [RateLimitedLog.CountEvent] returns a counter.
 func (t *EventGroupCounter) EnqueueEventForLogging(e LoggableEvent) {
 	l := t.log

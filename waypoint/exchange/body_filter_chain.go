@@ -107,8 +107,8 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	}
 }
 
-// runLateFiltersOnBufferedBody passes the buffered bytes through the filters
-// that were added after those bytes were read.
+// applyNewFiltersToBuffer passes the buffered bytes through the filters that
+// were added after those bytes were read.
 func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {

@@ -13,9 +13,9 @@ import (
 // cacheLineSize is the size of a CPU cache line in bytes.
 const cacheLineSize = 64
 
-// A cpuCacheLineUsageLog measures how many CPU cache lines a request uses. It
-// is installed as an access log, and records which cache lines of the request's
-// exchange struct are non-zero when the request is logged.
+// A cacheLineCountingAccessLogger measures how many CPU cache lines a request
+// uses. It is installed as an access log, and records which cache lines of the
+// request's exchange struct are non-zero when the request is logged.
 type cacheLineCountingAccessLogger struct{ usedCacheLines []int }
 
 func (l *cacheLineCountingAccessLogger) Log(r *telemetry.Record) {

@@ -16,8 +16,8 @@
 // request_end_reasons.go decides how a request without an upstream response
 // ends and whether it is retried, and local_reply.go sends the local reply.
 // deadlines.go handles timeouts and client disconnects. request_body.go
-// forwards the request body, bodyfilter.go passes bodies through filters, and
-// filter_callbacks.go implements the operations that filters call.
+// forwards the request body, body_filter_chain.go passes bodies through
+// filters, and filter_callbacks.go implements the operations that filters call.
 //
 // HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
 // This package checks the version mainly for telemetry and to select the

@@ -35,7 +35,7 @@ type FilterChainResolver interface {
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
 	ChainForNewRequest() *compiled.Chain
-	// ChainAndRecheckResult returns the chain, or nil if there is none, and the
+	// RecheckFilterChain returns the chain, or nil if there is none, and the
 	// recheck result for the connection itself. It does not block.
 	RecheckFilterChain() (*compiled.Chain, recheck.Decision)
 }
@@ -54,8 +54,8 @@ func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
 // stays open, and is served on a new goroutine when the client sends data.
 var ErrIdleConnReleasedGoroutine = errors.New("parked")
 
-// A goroutineReleasingConn is a connection that can release its goroutine while
-// it is idle; see [h2.GoroutineReleasingHandler].
+// An idleSuspendableConn is a connection that can release its goroutine while
+// it is idle; see [h2.SuspendableStreamHandler].
 type idleSuspendableConn interface {
 	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) (parked bool)
 	// SetIdleTimeout closes the connection once it has been idle for the given
@@ -118,8 +118,8 @@ type http1Loop struct {
 	connAgeAndRequestCount
 }
 
-// connLifetimeUsage tracks a connection's request count and age against their
-// limits.
+// connAgeAndRequestCount tracks a connection's request count and age against
+// their limits.
 type connAgeAndRequestCount struct {
 	requestCount       uint32    // counted only if there is a limit
 	maxConnAgeDeadline time.Time // zero if there is no age limit
@@ -172,7 +172,7 @@ func (l *http1Loop) awaitNextRequest() (parked bool) {
 	return false
 }
 
-// Suspend implements [h2.GoroutineReleasingHandler]. It is called just before
+// Suspend implements [h2.SuspendableStreamHandler]. It is called just before
 // the goroutine of an idle connection exits. It returns the function that a new
 // goroutine runs to serve further requests. That function discards the
 // connection's final error, because no caller is waiting for it.
@@ -215,9 +215,9 @@ func (l *http1Loop) serveOneRequest() (bool, error) {
 	return l.codec.FinishRequest(), nil
 }
 
-// countRequestAndCheckLimits counts a request and reports whether the
-// connection has reached its maximum age or its limit of requests. A limit of 0
-// means unlimited.
+// addRequestAndCheckLimits counts a request and reports whether the connection
+// has reached its maximum age or its limit of requests. A limit of 0 means
+// unlimited.
 func (l *connAgeAndRequestCount) addRequestAndCheckLimits(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++

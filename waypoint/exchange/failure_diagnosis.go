@@ -36,8 +36,9 @@ type requestFailureInfo struct {
 	isRedirectLoop    bool
 }
 
-// recordReplyFailure records the local reply r as a failure if it has an HTTP
-// or gRPC error status. A route may be configured to reply with any status.
+// recordFailureIfErrorReply records the local reply r as a failure if it has an
+// HTTP or gRPC error status. A route may be configured to reply with any
+// status.
 func (e *exchange) recordFailureIfErrorReply(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
@@ -107,7 +108,7 @@ func (e *exchange) checkRedirectLoop(status int) {
 	}
 }
 
-// exceededLimitValueAndName returns the duration and the configuration name,
+// findExceededTimeoutOrLimit returns the duration and the configuration name,
 // such as "idle_timeout", of the timeout that failed the request. If the
 // request failed because of a connection pool limit instead, the duration is 0
 // and the name is that of the limit.

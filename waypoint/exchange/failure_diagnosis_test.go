@@ -8,8 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// TestLocalReplyFailureDependsOnStatus verifies that a local reply counts as a
-// failure if its HTTP or gRPC status is an error, regardless of its cause.
+// TestLocalReplyWithErrorStatusCountsAsFailure verifies that a local reply
+// counts as a failure if its HTTP or gRPC status is an error, regardless of its
+// cause.
 func TestLocalReplyWithErrorStatusCountsAsFailure(t *testing.T) {
 	for _, c := range []struct {
 		reply  filter.Reply

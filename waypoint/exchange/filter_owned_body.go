@@ -13,12 +13,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A bodyTakenByFilters tracks a body that filters have detached from its
-// message with [filter.Callbacks.TakeBody]. If several filters take the body,
-// each reads the output of the previous one.
+// A filterOwnedBody tracks a body that filters have detached from its message
+// with [filter.Callbacks.TakeBody]. If several filters take the body, each
+// reads the output of the previous one.
 type filterOwnedBody struct {
 	readersGivenToFilters []*filterBodyReader
-	// bodyToSendInstead is the body to send instead. It is nil until a filter
+	// replacementBody is the body to send instead. It is nil until a filter
 	// calls SetBodySource.
 	replacementBody filter.BodySource
 }
@@ -143,11 +143,10 @@ func (t *filterBodyReader) Close() {
 	t.releaseReservedMemory(t.memoryBudget)
 }
 
-// closeFilterReaders closes all body readers that filters obtained from
-// TakeBody. It returns the number of body bytes read from the client or
-// upstream. Filters may still be reading on other goroutines, so
-// closeFilterReaders must be called before the request's state is reused. d may
-// be nil.
+// closeAllReaders closes all body readers that filters obtained from TakeBody.
+// It returns the number of body bytes read from the client or upstream. Filters
+// may still be reading on other goroutines, so closeAllReaders must be called
+// before the request's state is reused. d may be nil.
 func (d *filterOwnedBody) closeAllReaders() (read uint64) {
 	if d == nil {
 		return 0
@@ -165,9 +164,9 @@ func (d *filterOwnedBody) closeAllReaders() (read uint64) {
 	return read
 }
 
-// isOriginalBodyFullyRead reports whether the filter that took over the body
-// has read all of it from the client or upstream. It returns true if no filter
-// has taken the body.
+// hasSourceReachedEOF reports whether the filter that took over the body has
+// read all of it from the client or upstream. It returns true if no filter has
+// taken the body.
 func (d *filterOwnedBody) hasSourceReachedEOF() bool {
 	if len(d.readersGivenToFilters) == 0 {
 		return true

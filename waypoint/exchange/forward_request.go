@@ -185,7 +185,7 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 // "envoy://LISTENER/", as in Envoy.
 const internalHostPrefix = "envoy://"
 
-// internalUpstreamConnTelemetry is the upstream connection that is logged for a
+// connInfoForInternalListener is the upstream connection that is logged for a
 // CONNECT request routed to an internal listener. It matches what Envoy logs.
 var connInfoForInternalListener = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 

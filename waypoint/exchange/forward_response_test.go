@@ -108,7 +108,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 	})
 }
 
-// A socketResponseStream is a fake upstream stream that behaves like an
+// A fakeUnbufferedUpstreamStream is a fake upstream stream that behaves like an
 // HTTP/1.1 response on a plain TCP socket. It always reports zero buffered
 // bytes and does not support zero-copy reads, so the proxy must call Read to
 // get the body.

@@ -221,7 +221,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// unreachableCircuitBreakerLimit is a circuit breaker limit that tests never
+// veryHighCircuitBreakerLimit is a circuit breaker limit that tests never
 // reach.
 const veryHighCircuitBreakerLimit = 1 << 30
 
@@ -256,7 +256,7 @@ func (w *testEnv) Log(r *telemetry.Record) {
 		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
 }
 
-// popScriptAction removes and returns the first action of script.
+// takeNextScriptedAction removes and returns the first action of script.
 func (w *testEnv) takeNextScriptedAction(script *[]string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -427,11 +427,11 @@ type readStoppingConn struct {
 	c net.Conn
 }
 
-// StopReading implements [message.ReadStopper].
+// StopReading implements [message.ReadSideCloser].
 func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
 
-// checkGaugesZero fails the test unless every atomic.Int64 field of the struct
-// that stats points to is zero.
+// assertAllGaugesAreZero fails the test unless every atomic.Int64 field of the
+// struct that stats points to is zero.
 func assertAllGaugesAreZero(t *testing.T, stats any) {
 	t.Helper()
 	v := reflect.ValueOf(stats).Elem()

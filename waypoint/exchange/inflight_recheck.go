@@ -54,7 +54,7 @@ func (env *HTTPProxy) RecheckInFlightRequests() {
 	}
 }
 
-// reuseCountAndChainResolver returns two values for checking the request in e
+// prepareForConfigRecheck returns two values for checking the request in e
 // against a new configuration. The counter generation identifies the request,
 // because e is pooled and later reused for other requests. The resolver chains
 // looks up the request's current filter chain. It is nil unless e holds a
@@ -177,12 +177,13 @@ func (e *exchange) denyOrResetAfterConfigChange() {
 // uses it to decide whether the tunnel may stay open. It is not safe for
 // concurrent use.
 type TunnelAuthzState struct {
-	// ConnectChainResolver finds the chain that would serve the CONNECT request
-	// now.
+	// ChainResolverForCONNECT finds the chain that would serve the CONNECT
+	// request now.
 	ChainResolverForCONNECT FilterChainResolver
-	// Conn is the HBONE connection. Other tunnels may share it.
+	// HBONEConn is the HBONE connection. Other tunnels may share it.
 	HBONEConn *filter.Conn
-	// PassedNetworkFilters describes the network filters that Conn has passed.
+	// NetworkFiltersAtAdmission describes the network filters that Conn has
+	// passed.
 	NetworkFiltersAtAdmission *recheck.AccessControlFilterList
 
 	httpFiltersAtAdmission *recheck.AccessControlFilterList
@@ -205,7 +206,7 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	return a
 }
 
-// CheckAgainstNewConfig decides whether an open tunnel is kept, drained or
+// ReauthorizeWithNewConfig decides whether an open tunnel is kept, drained or
 // reset after a configuration push. The argument h is the new HTTP connection
 // manager. The method compares the filters of h with the filters that
 // originally allowed the tunnel's CONNECT request.

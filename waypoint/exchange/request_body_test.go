@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// A completeBodyStream is a downstream stream whose body has fully arrived.
+// A streamWithFullyReceivedBody is a downstream stream whose body has fully
+// arrived.
 type streamWithFullyReceivedBody struct {
 	resetRecordingStream
 	body *strings.Reader
@@ -70,10 +71,11 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
 }
 
-// TestOnlyLargeBodyIsSentByGoroutine verifies how a fully received request body
-// is sent upstream. A body of at most smallRequestBodyMaxBytes is sent with the
-// headers and kept for retries. A larger body is sent by a background goroutine
-// and then freed, so it cannot be sent again.
+// TestSmallBodyIsSentInlineAndLargeBodyInBackground verifies how a fully
+// received request body is sent upstream. A body of at most
+// smallRequestBodyMaxBytes is sent with the headers and kept for retries. A
+// larger body is sent by a background goroutine and then freed, so it cannot be
+// sent again.
 func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{

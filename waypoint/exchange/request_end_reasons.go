@@ -30,15 +30,15 @@ type requestEndReason struct {
 	responseCodeDetails string
 	replyBody           string         // body of the local reply
 	cause               failures.Cause // for the failure log
-	// failureLogExplanation is added to the failure log. For a timeout, it is
-	// the name of the setting.
+	// explanationForLog is added to the failure log. For a timeout, it is the
+	// name of the setting.
 	explanationForLog string
 	failureCategories failureCategorySet
 	retryOnConditions route.RetryOn // retry conditions that match this reason
 }
 
-// requestEndReasonFlags is a set of flags that classify why a request failed,
-// for example whether the failure is a per-try timeout or a stream timeout.
+// failureCategorySet is a set of flags that classify why a request failed, for
+// example whether the failure is a per-try timeout or a stream timeout.
 type failureCategorySet uint8
 
 const (
@@ -208,8 +208,8 @@ func (k *requestEndReason) localReply() filter.Reply {
 	return a
 }
 
-// localReplyWithLogReason returns the local reply for the failure k, with a
-// custom explanation for the failure log. The string argument replaces the
+// newLocalReplyWithExplanation returns the local reply for the failure k, with
+// a custom explanation for the failure log. The string argument replaces the
 // default explanation of k.
 func (k *requestEndReason) newLocalReplyWithExplanation(reason string) filter.Reply {
 	r := k.localReply()
@@ -235,7 +235,7 @@ func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried 
 	}
 }
 
-// detailsForResetDuringResponse returns the response code details for an
+// formatMidResponseResetDetails returns the response code details for an
 // attempt that was reset after its response had started.
 func (k *requestEndReason) formatMidResponseResetDetails() string {
 	if k.responseCodeDetails != "{}" {

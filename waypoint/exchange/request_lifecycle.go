@@ -53,8 +53,8 @@ type requestState struct {
 	isHEAD           bool // the response must have no body
 	isGRPC           bool // local replies use gRPC
 	noResponseBody   bool // the response ends with its headers
-	// hasLoadReport is true if the response headers had the endpoint's load
-	// report, so the trailers are not checked for one.
+	// gotORCAReportInHeaders is true if the response headers had the endpoint's
+	// load report, so the trailers are not checked for one.
 	gotORCAReportInHeaders bool
 	filtersRunCount        int // filters that have seen the request
 
@@ -84,8 +84,8 @@ const (
 	phaseComplete
 )
 
-// rarelyUsedRequestState holds the state that few requests need. It is
-// allocated on demand.
+// optionalRequestState holds the state that few requests need. It is allocated
+// on demand.
 type optionalRequestState struct {
 	requestFailureInfo               // set if the request fails
 	hashCookies             []string // Set-Cookie values from hash policies

@@ -192,9 +192,9 @@ var internalHeaderNames = [...]string{
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
-// downstreamServiceHeaderNames are headers that identify the calling service.
-// They are removed if use_remote_address is set, because the client is then
-// outside the mesh.
+// headersIdentifyingCaller are headers that identify the calling service. They
+// are removed if use_remote_address is set, because the client is then outside
+// the mesh.
 var headersIdentifyingCaller = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitizeHeaders removes the headers that a client must not set, and sets

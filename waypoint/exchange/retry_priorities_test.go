@@ -2,9 +2,9 @@ package exchange
 
 import "testing"
 
-// TestRetryExcludesTriedPrioritiesEverySecondAttempt verifies that with
-// update_frequency 2, which istiod sends for retryRemoteLocalities, the
-// excluded priorities are updated after every second attempt.
+// TestRetryPriorityHonorsUpdateFrequency verifies that with update_frequency 2,
+// which istiod sends for retryRemoteLocalities, the excluded priorities are
+// updated after every second attempt.
 func TestRetryPriorityHonorsUpdateFrequency(t *testing.T) {
 	p := retryPriorityTracker{updateFrequency: 2}
 	for i, step := range []struct {

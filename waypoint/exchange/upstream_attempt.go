@@ -38,8 +38,7 @@ type attemptState struct {
 	env     *HTTPProxy
 	route   *route.Route
 	cluster *cluster.Cluster
-	// connReuseConstraint restricts which upstream connections may carry the
-	// request.
+	// connPoolKey restricts which upstream connections may carry the request.
 	connPoolKey  *cluster.ConnPoolKey
 	attemptIndex uint32 // number of earlier attempts
 	// perTryTimeout is the time allowed for the response headers, or 0 for no

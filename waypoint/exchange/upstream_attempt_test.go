@@ -40,9 +40,9 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 	}
 }
 
-// TestHeadersAreFlushedImmediately verifies that the headers are flushed for a
-// request without a body, and for an upgrade, whose data must wait for the
-// response.
+// TestBodilessAndUpgradeRequestsFlushHeaders verifies that the headers are
+// flushed for a request without a body, and for an upgrade, whose data must
+// wait for the response.
 func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &writeRecordingUpstream{}

@@ -49,9 +49,9 @@ func NewReserve(log *slog.Logger) *ConnLimiter {
 	return r
 }
 
-// failIfUsesReservedFD returns an error if the socket c uses one of the file
-// descriptors that are kept free for health probes and other non-proxy uses. It
-// logs the condition at most once a minute.
+// rejectSocketOnReservedFD returns an error if the socket c uses one of the
+// file descriptors that are kept free for health probes and other non-proxy
+// uses. It logs the condition at most once a minute.
 func (r *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil

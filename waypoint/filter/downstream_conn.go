@@ -39,7 +39,7 @@ type Conn struct {
 	BufferLimit int
 	// RequestedServerName is the SNI in lower case. Inside a tunnel, it is read
 	// from the tunneled TLS ClientHello on ports that have a tls_inspector. See
-	// [SNIReader] for when it is available.
+	// [FilterThatReadsSNI] for when it is available.
 	RequestedServerName string
 	// UnreadableClientHello is true if the client appears to use TLS but its
 	// server name cannot be determined. The upstream server may still be able
@@ -66,8 +66,8 @@ type Conn struct {
 
 	// LastAuthzDecision is the most recent policy decision for the connection.
 	// Filters write it when the connection opens and after a configuration
-	// change. OptionalFieldsUsedByAccessLogs selects the optional details that
-	// they must include.
+	// change. FieldsNeededByAccessLogs selects the optional details that they
+	// must include.
 	LastAuthzDecision  telemetry.Authz
 	LogFieldsToCollect telemetry.Details
 
@@ -80,7 +80,7 @@ type Conn struct {
 	Metadata DynamicMetadata
 	// PendingExtAuthzChecks are the checks that network filters have deferred.
 	// PassedExtAuthzCheckKeys holds the keys of the checks that have allowed
-	// the connection. See [DeferredExtAuthzCheck].
+	// the connection. See [PendingExtAuthzCheck].
 	PendingExtAuthzChecks   []PendingExtAuthzCheck
 	PassedExtAuthzCheckKeys []string
 
@@ -88,11 +88,11 @@ type Conn struct {
 	// is looked up by address, once per connection.
 	ClientWorkload *telemetry.Peer
 
-	// AllowedByNetworkFilters is true once the connection has passed all
+	// HasPassedAllNetworkFilters is true once the connection has passed all
 	// network filters.
 	HasPassedAllNetworkFilters bool
-	// filtersThatCountedConn lists the filters that have called
-	// CountOncePerFilter.
+	// alreadyCountedByFilters lists the filters that have called
+	// TryMarkCountedByFilter.
 	alreadyCountedByFilters []NetworkFilter
 }
 
@@ -106,7 +106,7 @@ func (c *Conn) Clone() *Conn {
 	return &clone
 }
 
-// CountOncePerFilter records that the network filter f has counted the
+// TryMarkCountedByFilter records that the network filter f has counted the
 // connection c, for example against a connection limit. It returns true if f
 // should count c now, which happens at most once per filter. This prevents
 // double counting when filters run again for an open connection. Once c has
@@ -119,12 +119,12 @@ func (c *Conn) TryMarkCountedByFilter(f NetworkFilter) bool {
 	return true
 }
 
-// A DeferredExtAuthzCheck is a call to an external service that must allow the
+// A PendingExtAuthzCheck is a call to an external service that must allow the
 // connection. [Network.Connect] must not block, so a network filter appends the
 // call to Conn.PendingExtAuthzChecks instead of making it.
 type PendingExtAuthzCheck struct {
-	// ServiceAndPolicyKey identifies the service and the policy. A check whose
-	// key is in Conn.PassedExtAuthzCheckKeys is not repeated.
+	// DeduplicationKey identifies the service and the policy. A check whose key
+	// is in Conn.PassedExtAuthzCheckKeys is not repeated.
 	DeduplicationKey string
 	// CallService calls the service and returns its denial, or nil if the
 	// connection is allowed. ctx is canceled when the client disconnects. Run
@@ -247,7 +247,7 @@ func (s *FilterStateMap) Delete(key string) {
 	}
 }
 
-// CopySharedWithUpstream fills dst with the filter state entries that an
+// CopyEntriesForUpstreamConn fills dst with the filter state entries that an
 // upstream connection inherits. These are the entries of s and overlay that are
 // marked as shared with the upstream.
 //

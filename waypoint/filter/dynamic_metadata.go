@@ -29,8 +29,8 @@ type cachedMetadataStruct struct {
 	contents  *structpb.Struct
 }
 
-// maxRetainedMetadataValues is the largest capacity that Reset keeps for reuse.
-// It exceeds the number of values that a typical filter chain writes.
+// maxMetadataCapacityToReuse is the largest capacity that Reset keeps for
+// reuse. It exceeds the number of values that a typical filter chain writes.
 const maxMetadataCapacityToReuse = 16
 
 // Reset clears m and keeps its memory for the next request.

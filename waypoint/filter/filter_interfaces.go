@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// An AuthzPolicyNameLister is a filter that enforces AuthorizationPolicies.
+// A FilterWithAuthzPolicies is a filter that enforces AuthorizationPolicies.
 // Policies returns their names as namespace/name, for display to operators.
 type FilterWithAuthzPolicies interface {
 	AuthzPolicyNames() []string
@@ -24,13 +24,13 @@ type NetworkFilter interface {
 	//
 	// Connect is called a second time only if the client's TLS server name
 	// arrives late, or if an HTTP tunnel gets a new request after a push has
-	// added a network guard. c.AllowedByNetworkFilters is then true. Calls for
-	// one connection never overlap.
+	// added a network guard. c.HasPassedAllNetworkFilters is then true. Calls
+	// for one connection never overlap.
 	Connect(c *Conn) *Denial
 }
 
-// A SNIReader is a network filter that may need Conn.RequestedServerName, the
-// SNI of the client's TLS ClientHello.
+// A FilterThatReadsSNI is a network filter that may need
+// Conn.RequestedServerName, the SNI of the client's TLS ClientHello.
 //
 // If ReadsServerName returns true, the ClientHello is read before the filters
 // run, and a connection with an unparsable ClientHello is rejected. Otherwise
@@ -87,7 +87,7 @@ type Denial struct {
 	Cause  failures.Cause
 	Reason string
 	// AuthzDecision identifies the policy that denied the connection, and its
-	// reason. A [DeferredExtAuthzCheck] returns it here, while
+	// reason. A [PendingExtAuthzCheck] returns it here, while
 	// [NetworkFilter.Connect] stores it in Conn.LastAuthzDecision.
 	AuthzDecision telemetry.Authz
 	// CloseDelay is how long the connection stays open, unread, before it is
@@ -122,9 +122,8 @@ type AccessLogger interface {
 	Log(r *telemetry.Record)
 }
 
-// OptionalFieldsUsedByAccessLogs returns the set of optional request details
-// that the proxy must collect because at least one of the given access logs
-// prints them.
+// FieldsNeededByAccessLogs returns the set of optional request details that the
+// proxy must collect because at least one of the given access logs prints them.
 func FieldsNeededByAccessLogs(logs []AccessLogger) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
@@ -163,8 +162,8 @@ type ConfigWarningReporter interface {
 	ConfigWarnings() []string
 }
 
-// InstanceName is the name of a filter. A filter embeds it to get a Name
-// method.
+// ConfiguredFilterName is the name of a filter. A filter embeds it to get a
+// Name method.
 type ConfiguredFilterName string
 
 // Name implements [HTTP] and [Network].

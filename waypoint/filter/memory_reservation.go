@@ -11,7 +11,7 @@ type MemoryBudget interface {
 	Release(n int64)
 }
 
-// unmeteredBytesPerReservation is how many bytes each filter buffer may hold
+// bufferBytesExemptFromLimit is how many bytes each filter buffer may hold
 // before it counts against the memory limit that all requests share. The amount
 // covers one read of a streamed body. Streaming filters therefore keep working
 // when other filters have used up the limit. The total stays bounded because

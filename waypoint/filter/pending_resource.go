@@ -11,8 +11,8 @@ type AwaitedResource struct {
 	// DisplayName names the resource, in words that complete the phrase "waits
 	// for".
 	DisplayName string
-	// IsLoadedOrFailed reports whether the resource has arrived or is known to
-	// be unavailable for now. It may be called from any goroutine.
+	// IsDoneLoading reports whether the resource has arrived or is known to be
+	// unavailable for now. It may be called from any goroutine.
 	IsDoneLoading func() bool
 	// DelaysConfigActivation is true if a push that needs the filter also waits
 	// for the resource, for a limited time. Otherwise a substitute serves

@@ -1,7 +1,7 @@
 package filter
 
-// An EnabledOnRoute is a per-route configuration that only enables or disables
-// a filter.
+// A PerRouteEnabledFlag is a per-route configuration that only enables or
+// disables a filter.
 type PerRouteEnabledFlag bool
 
 // A PerRouteFilterEnabler is an HTTP filter that turns other filters on or off
@@ -17,8 +17,8 @@ func (b *PerRouteFilterEnabler) Name() string { return "" }
 // WrapFilter returns a wrapper for the filter f that runs f only if the
 // request's route enables it. The argument on is the default for routes without
 // a configuration for f. A route can override the default with an
-// [EnabledOnRoute] value. Any other per-route configuration for f enables the
-// filter.
+// [PerRouteEnabledFlag] value. Any other per-route configuration for f enables
+// the filter.
 func (b *PerRouteFilterEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {
 	s := &perRouteEnabledFilter{HTTPFilter: f, enabledByDefault: on}
 	s.responseHeaderFilter, _ = f.(ResponseHeaderFilter)
@@ -89,7 +89,7 @@ func (s *perRouteEnabledFilter) Finish(x *Exchange) {
 	}
 }
 
-// AuthzPolicyNames implements [AuthzPolicyNameLister].
+// AuthzPolicyNames implements [FilterWithAuthzPolicies].
 func (s *perRouteEnabledFilter) AuthzPolicyNames() []string {
 	if e, ok := s.HTTPFilter.(FilterWithAuthzPolicies); ok {
 		return e.AuthzPolicyNames()

@@ -1,6 +1,6 @@
 package filter
 
-// A ReevaluablePolicy is an HTTP or network filter whose decision is a pure
+// A StatelessAuthzFilter is an HTTP or network filter whose decision is a pure
 // function of a request's attributes. After a configuration push, it is the
 // only kind of filter that is evaluated again for in-flight requests and open
 // connections.
@@ -20,7 +20,7 @@ type StatelessAuthzFilter interface {
 	WritesRequestMetadata() bool
 }
 
-// NeverDeniesAccess marks the wrapped HTTP filter as one that only limits or
+// NonAuthzHTTPFilter marks the wrapped HTTP filter as one that only limits or
 // observes traffic and never denies access. A configuration change to such a
 // filter does not drain in-flight requests.
 //

@@ -70,13 +70,13 @@ func (x *Exchange) SetBodyBufferLimit(bytes int) { x.bodyLimit = bytes }
 // Request and response messages are counted on different goroutines.
 type GRPCMessageCounts struct {
 	Requests, Responses atomic.Uint64
-	// PoolReuseCount changes before the counters are reused for another
+	// ReuseGeneration changes before the counters are reused for another
 	// request. A reader on another goroutine must check it after reading the
 	// counters.
 	ReuseGeneration atomic.Uint64
 }
 
-// A filterPrivateData is the per-request state of one filter.
+// A perFilterRequestState is the per-request state of one filter.
 type perFilterRequestState struct{ owner, value any }
 
 // FilterPrivateData returns the private value that a filter has stored for this

@@ -42,10 +42,10 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 	}
 }
 
-// TestRequestStateHidesConnState verifies which filter state an upstream
-// connection inherits when a request and its connection set the same key. The
-// request's entry takes precedence. If the request's entry is not shared with
-// the upstream, neither entry is inherited.
+// TestRequestFilterStateOverridesConnFilterState verifies which filter state an
+// upstream connection inherits when a request and its connection set the same
+// key. The request's entry takes precedence. If the request's entry is not
+// shared with the upstream, neither entry is inherited.
 func TestRequestFilterStateOverridesConnFilterState(t *testing.T) {
 	var conn, request, inner FilterStateMap
 	conn.Set("of the connection", "1", SharedWithUpstreamOnce)
@@ -178,7 +178,8 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	(&Denial{}).WaitCloseDelay(nil) // returns without using the connection
 }
 
-// A resetCallbackChan receives each callback passed to its OnReset method.
+// A fakeStreamResetNotifier receives each callback passed to its OnReset
+// method.
 type fakeStreamResetNotifier chan func(*message.ResetError)
 
 func (r fakeStreamResetNotifier) OnReset(f func(*message.ResetError)) { r <- f }

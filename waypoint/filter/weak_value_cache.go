@@ -6,7 +6,7 @@ import (
 	"weak"
 )
 
-// A WeakValueCache is a map with weak pointers to its values. An entry
+// A WeakPointerMap is a map with weak pointers to its values. An entry
 // disappears when nothing else references its value. Filters use it to keep
 // state across configuration pushes: a newly compiled filter finds the value
 // that the old filter still holds. The zero value is an empty cache.
@@ -35,7 +35,7 @@ func (s *WeakPointerMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V
 	return v, nil
 }
 
-// GetOrNil returns the value for key, or nil if there is none.
+// Lookup returns the value for key, or nil if there is none.
 func (s *WeakPointerMap[K, V]) Lookup(key K) *V {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -42,8 +42,8 @@ func putBuffer(b *connBuffer) {
 // unread returns the bytes that have been received but not yet consumed.
 func (b *connBuffer) unread() []byte { return b.data[b.readPos:] }
 
-// bytesNextReadWillAllocate returns the number of additional bytes that the
-// next call of [buffer.fill] will allocate. It returns 0 if the buffer has free
+// growthNeededForNextRead returns the number of additional bytes that the next
+// call of [buffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
 func (b *connBuffer) growthNeededForNextRead() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {
@@ -72,9 +72,9 @@ func (b *connBuffer) fill(c message.TransportConn) error {
 	return err
 }
 
-// readSome reads at least one byte or returns an error. It drops an error that
-// is returned together with data, because the next Read returns that error
-// again.
+// readAtLeastOneByte reads at least one byte or returns an error. It drops an
+// error that is returned together with data, because the next Read returns that
+// error again.
 func readAtLeastOneByte(c message.TransportConn, p []byte) (int, error) {
 	for range 100 {
 		n, err := c.Read(p)

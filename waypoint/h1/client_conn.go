@@ -7,19 +7,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A ReadPoller is a connection that can report, without blocking, whether Read
-// would return immediately with data, EOF or an error.
+// A ConnWithReadinessCheck is a connection that can report, without blocking,
+// whether Read would return immediately with data, EOF or an error.
 //
-// A [ClientConn] is reused only if its connection is a ReadPoller. Otherwise
-// unsolicited bytes could be mistaken for the response to the next request,
-// which would leak one client's data to another.
+// A [ClientConn] is reused only if its connection is a ConnWithReadinessCheck.
+// Otherwise unsolicited bytes could be mistaken for the response to the next
+// request, which would leak one client's data to another.
 type ConnWithReadinessCheck interface {
 	CanReadWithoutBlocking() bool
 }
 
-// A ReadableWaiter is a connection that can wait until Read would not block, so
-// that the caller needs no buffer while it waits. Await returns nil if data is
-// available, or else the error that Read would return.
+// A ConnWithWaitReadable is a connection that can wait until Read would not
+// block, so that the caller needs no buffer while it waits. Await returns nil
+// if data is available, or else the error that Read would return.
 type ConnWithWaitReadable interface {
 	WaitReadable() error
 }

@@ -189,8 +189,8 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 	})
 }
 
-// netURLMayRejectPath reports whether Go's URL parser may reject the path p,
-// which this package accepts.
+// mayBeRejectedByGoURLParser reports whether Go's URL parser may reject the
+// path p, which this package accepts.
 func mayBeRejectedByGoURLParser(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }

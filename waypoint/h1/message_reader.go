@@ -14,7 +14,7 @@ import (
 // fields.
 type messageReader struct {
 	conn          message.TransportConn
-	readWaiter    ConnWithWaitReadable // conn, if it implements ReadableWaiter
+	readWaiter    ConnWithWaitReadable // conn, if it implements ConnWithWaitReadable
 	opts          *Options
 	buf           *connBuffer // nil while nothing is buffered
 	reservedBytes int64       // held from opts.Budget for this exchange
@@ -28,8 +28,8 @@ type messageReader struct {
 
 	hasStartedReadingBody singleWriterAtomicBool // a body byte has been returned
 	isMessageFullyRead    singleWriterAtomicBool // the message is complete
-	// bodyMalformedOrTruncated is true if the body was malformed or truncated,
-	// so that later bytes on the connection are meaningless.
+	// hasBodyFramingError is true if the body was malformed or truncated, so
+	// that later bytes on the connection are meaningless.
 	hasBodyFramingError singleWriterAtomicBool
 	isConnUpgraded      singleWriterAtomicBool // read returns raw bytes
 }
@@ -51,9 +51,9 @@ func (r *messageReader) bufferedBytes() []byte {
 }
 
 // awaitAndFillBuffer reads more bytes from the connection into the read buffer.
-// If the connection is a [ReadableWaiter], it waits for data before it takes a
-// buffer from the pool. This is faster because a buffer fresh from the pool is
-// probably still in the CPU cache, unlike one held during a long wait.
+// If the connection is a [ConnWithWaitReadable], it waits for data before it
+// takes a buffer from the pool. This is faster because a buffer fresh from the
+// pool is probably still in the CPU cache, unlike one held during a long wait.
 func (r *messageReader) awaitAndFillBuffer() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.WaitReadable(); err != nil {

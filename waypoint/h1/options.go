@@ -51,7 +51,7 @@ type Options struct {
 // large headers and trailers. The memory stays reserved until the request and
 // its response are complete.
 type HeaderMemoryBudget interface {
-	// Hold reserves n bytes and reports whether they were available.
+	// TryReserve reserves n bytes and reports whether they were available.
 	TryReserve(n int64) bool
 	Release(n int64)
 }

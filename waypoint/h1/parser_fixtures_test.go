@@ -68,8 +68,8 @@ func runFixtureFile(t *testing.T, file string) {
 	}
 }
 
-// stripRejectionReasons removes the reason from each rejection in out, because
-// reading byte by byte may detect a different error first.
+// removeErrorDetailsFromOutput removes the reason from each rejection in out,
+// because reading byte by byte may detect a different error first.
 func removeErrorDetailsFromOutput(out string) string {
 	lines := strings.Split(out, "\n")
 	for i, l := range lines {

@@ -5,8 +5,9 @@ package h1
 import "syscall"
 
 // IsSocketReadable reports whether a read from the socket c would return
-// immediately. It is the basis of [ReadPoller] for a plain TCP connection. It
-// is not sufficient for TLS, because the TLS layer may have buffered data.
+// immediately. It is the basis of [ConnWithReadinessCheck] for a plain TCP
+// connection. It is not sufficient for TLS, because the TLS layer may have
+// buffered data.
 func IsSocketReadable(c syscall.Conn) bool {
 	rc, err := c.SyscallConn()
 	if err != nil {

@@ -103,10 +103,11 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// knownMethod returns b as a constant string if it is an HTTP method that Envoy
-// accepts in HTTP/1.1, and "" otherwise. Using Envoy's list gives a policy that
-// names methods the same effect in both proxies. Envoy accepts other methods
-// only with allow_custom_methods, which istiod never sets.
+// lookupSupportedHTTPMethod returns b as a constant string if it is an HTTP
+// method that Envoy accepts in HTTP/1.1, and "" otherwise. Using Envoy's list
+// gives a policy that names methods the same effect in both proxies. Envoy
+// accepts other methods only with allow_custom_methods, which istiod never
+// sets.
 func lookupSupportedHTTPMethod(b []byte) string {
 	for _, m := range knownMethods {
 		if string(b) == m {

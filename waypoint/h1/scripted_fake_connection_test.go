@@ -150,8 +150,8 @@ func (c *scriptConn) OnReset(f func(*message.ResetError)) {
 	c.mutateAndWakeWaiters(func(c *scriptConn) { c.onReset = f })
 }
 
-// A scriptTunnel is a scriptConn with the additional capabilities of an HTTP/2
-// stream.
+// A fakeZeroCopyTunnel is a scriptConn with the additional capabilities of an
+// HTTP/2 stream.
 type fakeZeroCopyTunnel struct{ *scriptConn }
 
 func (c fakeZeroCopyTunnel) WaitReadable() error {

@@ -207,8 +207,8 @@ func (s *stream) CloseWrite(*header.Fields) error {
 // HTTP/1.1 or HTTP/1.0.
 func (s *stream) Version() message.Version { return s.version }
 
-// StopReading implements [message.ReadStopper]. The connection cannot be reused
-// afterwards.
+// StopReading implements [message.ReadSideCloser]. The connection cannot be
+// reused afterwards.
 func (s *stream) StopReading() bool {
 	c, ok := s.conn.(message.ReadSideCloser)
 	if !ok {
@@ -218,7 +218,7 @@ func (s *stream) StopReading() bool {
 	return c.StopReading()
 }
 
-// A lowWriteAtomicBool is an atomic.Bool that skips a store if the value is
+// A singleWriterAtomicBool is an atomic.Bool that skips a store if the value is
 // unchanged. A store costs ten times as much as a load, and each request sets
 // about a dozen such flags, mostly to their current value. Only one goroutine
 // at a time may call Store, but any may call Load.

@@ -10,7 +10,7 @@ import (
 )
 
 // A tcpConn adapts a real TCP connection to [message.TransportConn] and
-// [ReadPoller].
+// [ConnWithReadinessCheck].
 type tcpConn struct {
 	*net.TCPConn
 	maxReadBytes int // bytes per Read; 0 for no limit

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A zeroCopyMemConn is an in-memory connection that also supports reading and
+// A fakeZeroCopyConn is an in-memory connection that also supports reading and
 // writing [message.Block] buffers without copying.
 type fakeZeroCopyConn struct {
 	memConn

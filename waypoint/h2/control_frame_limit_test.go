@@ -2,9 +2,9 @@ package h2
 
 import "testing"
 
-// TestSentDataAllowsMoreControlFrames verifies that the rate limit on a peer's
-// control frames is raised for each DATA frame sent to that peer, up to a
-// maximum.
+// TestSendingDataRaisesControlFrameRateLimit verifies that the rate limit on a
+// peer's control frames is raised for each DATA frame sent to that peer, up to
+// a maximum.
 func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
 	c.writer.dataFramesSent.Add(1000)

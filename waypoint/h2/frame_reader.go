@@ -33,7 +33,7 @@ type frameReader struct {
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
-	// lastEarlyRefusedStreamID is the ID of the last stream counted in
+	// lastIDRefusedBeforeSettingsAck is the ID of the last stream counted in
 	// streamsRefusedBeforeSettingsAck.
 	lastIDRefusedBeforeSettingsAck uint32
 }
@@ -343,9 +343,10 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	return used, nil
 }
 
-// admitDataFrame reports whether the stream s accepts an incoming DATA frame.
-// The two integer arguments are the frame's total length and its payload
-// length, in that order. If it returns false, the stream has been reset.
+// acceptDataFrameOrResetStream reports whether the stream s accepts an incoming
+// DATA frame. The two integer arguments are the frame's total length and its
+// payload length, in that order. If it returns false, the stream has been
+// reset.
 func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()

@@ -71,7 +71,7 @@ func makeEvenlySpacedOffsets(first, end, every int) (at []int) {
 	return at
 }
 
-// receivedFrameEffects holds the observable effects of the frames that a
+// observedConnState holds the observable effects of the frames that a
 // connection has received.
 type observedConnState struct {
 	pingAcks, settingsAcks int // acknowledgments sent to the peer
@@ -98,10 +98,10 @@ type scriptedPeerInput struct {
 	expectedEvents   []expectedFrameEffect
 }
 
-// An expectedStateChange describes the expected effect of one frame from the
+// An expectedFrameEffect describes the expected effect of one frame from the
 // simulated peer. The field offset is a position in the peer's byte stream.
 // Once the connection has read that many bytes, the test must observe the
-// change that updateExpectedState describes.
+// change that applyToConnState describes.
 //
 // For DATA, bodyBytes bytes of payload start at that position instead. Each of
 // them must be readable from the stream as soon as it arrives.
@@ -223,7 +223,7 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	return s
 }
 
-// expectedStateAtInputOffset returns the effects that the test must observe
+// wantStateAfterReadingBytes returns the effects that the test must observe
 // after the connection has read the given number of bytes from the simulated
 // peer. The effects include the acknowledgments sent, and the headers, body
 // bytes and resets seen on each stream.

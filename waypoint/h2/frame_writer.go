@@ -99,8 +99,8 @@ func (o *frameWriter) init(bulk LargeBodyTransport) {
 	o.headerEncoder.init(o)
 }
 
-// pendingBuffer returns the buffer to which frames are appended, allocating it
-// if necessary. The caller must hold o.mu.
+// getOrAllocateOutputBuffer returns the buffer to which frames are appended,
+// allocating it if necessary. The caller must hold o.mu.
 func (o *frameWriter) getOrAllocateOutputBuffer() *outputBuffer {
 	if o.buf == nil {
 		o.buf = newOutputBuffer(o.nextBufferSizeHint)

@@ -151,9 +151,9 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 	})
 }
 
-// TestResponseRacingResetReleasesBudget tests a race in which the whole
-// response arrives just after Reset has decided to send RST_STREAM later. The
-// unread response bytes must be subtracted from the shared memory limit
+// TestResponseArrivingDuringResetDoesNotLeakMemory tests a race in which the
+// whole response arrives just after Reset has decided to send RST_STREAM later.
+// The unread response bytes must be subtracted from the shared memory limit
 // ([MemoryBudget]), and not leak.
 func TestResponseArrivingDuringResetDoesNotLeakMemory(t *testing.T) {
 	budget := NewBudget(1 << 20)

@@ -16,9 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A fixedInputTransport returns fixed input in reads of at most readSize bytes,
-// followed by io.EOF. If supportsBulkIO is set, every third call to
-// ReadNonBlocking returns ErrWouldBlock.
+// A fakeTransportWithCannedInput returns fixed input in reads of at most
+// readSize bytes, followed by io.EOF. If supportsBulkIO is set, every third
+// call to ReadNonBlocking returns ErrWouldBlock.
 type fakeTransportWithCannedInput struct {
 	*bytes.Reader
 	readSize       int

@@ -149,10 +149,10 @@ func formatStatus(status int) string {
 	return statusCodeDigitsTable[i : i+3]
 }
 
-// An hpackIndexCache speeds up HPACK encoding by remembering the encoded form
-// of headers that are already in the HPACK table. A repeated header then costs
-// only a comparison. Without the cache, package hpack hashes each name and
-// value twice, which took a seventh of the CPU time of a gRPC call.
+// An encodedHeaderCache speeds up HPACK encoding by remembering the encoded
+// form of headers that are already in the HPACK table. A repeated header then
+// costs only a comparison. Without the cache, package hpack hashes each name
+// and value twice, which took a seventh of the CPU time of a gRPC call.
 //
 // Adding an entry to the HPACK table shifts the indexes of existing entries
 // (RFC 7541, 2.3.3), so it invalidates the whole cache. That is rare on an
@@ -173,7 +173,7 @@ const (
 	indexCacheSlots = 1 << indexCacheBits
 )
 
-// addStringToCheapHash adds s to the hash h. It uses only the length, the last
+// mixStringIntoHash adds s to the hash h. It uses only the length, the last
 // byte and the middle byte, which are usually enough to distinguish header
 // strings.
 func mixStringIntoHash(h uint32, s string) uint32 {

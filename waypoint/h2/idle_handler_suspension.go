@@ -11,18 +11,18 @@ import (
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
-// proxy's memory. [Conn.SuspendIdleHandlers], which is called about once a
-// second while handlers are waiting, therefore suspends handlers that have been
-// waiting since its previous call. When the peer sends data, a new goroutine
-// resumes the handler. Busy streams are not affected.
+// proxy's memory. [Conn.ReleaseGoroutinesOfIdleStreams], which is called about
+// once a second while handlers are waiting, therefore suspends handlers that
+// have been waiting since its previous call. When the peer sends data, a new
+// goroutine resumes the handler. Busy streams are not affected.
 type idleHandlerState struct {
 	waitingForPeerData bool          // blocked in WaitReadableOrReleaseGoroutine
-	wasIdleAtLastScan  bool          // already waiting at the last SuspendIdleHandlers
-	suspendRequested   bool          // set by SuspendIdleHandlers
+	wasIdleAtLastScan  bool          // already waiting at the last ReleaseGoroutinesOfIdleStreams
+	suspendRequested   bool          // set by ReleaseGoroutinesOfIdleStreams
 	resumeHandler      func()        // non-nil while suspended
 	idleTimeout        time.Duration // set by SetIdleTimeout; 0 means none
 	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which
-	// SuspendIdleHandlers first found the handler waiting.
+	// ReleaseGoroutinesOfIdleStreams first found the handler waiting.
 	idleSinceUnixNanos int64
 	// suspendCount counts the goroutines on which the handler was suspended,
 	// and handlerReturnCount those that have returned from the handler. The
@@ -30,9 +30,8 @@ type idleHandlerState struct {
 	suspendCount, handlerReturnCount uint32
 }
 
-// A GoroutineReleasingHandler is a stream handler that can release its
-// goroutine while its tunnel is idle, and continue on a new goroutine when data
-// arrives.
+// A SuspendableStreamHandler is a stream handler that can release its goroutine
+// while its tunnel is idle, and continue on a new goroutine when data arrives.
 type SuspendableStreamHandler interface {
 	// Suspend is called on the handler's goroutine just before that goroutine
 	// is released. It frees the resources that an idle tunnel does not need,
@@ -44,12 +43,12 @@ type SuspendableStreamHandler interface {
 // lets the calling goroutine exit if the wait is long. It returns false when
 // Read would not block.
 //
-// It returns true if the periodic scan in [Conn.SuspendIdleHandlers] finds the
-// tunnel idle first. The caller must then return from the stream's handler
-// without using the stream again. The stream stays open.
+// It returns true if the periodic scan in [Conn.ReleaseGoroutinesOfIdleStreams]
+// finds the tunnel idle first. The caller must then return from the stream's
+// handler without using the stream again. The stream stays open.
 //
 // Before it returns true, WaitReadableOrReleaseGoroutine obtains a continuation
-// function from its argument (see [GoroutineReleasingHandler]). A new goroutine
+// function from its argument (see [SuspendableStreamHandler]). A new goroutine
 // calls that function when data, the end of the stream or an error arrives. The
 // function then acts as the stream's handler, under the same rules.
 func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (parked bool) {
@@ -83,26 +82,27 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler)
 // SetIdleTimeout sets the tunnel's idle timeout. If
 // WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
 // ends as if the peer had closed the tunnel. Zero means no timeout. Only the
-// periodic calls of [Conn.SuspendIdleHandlers] check the timeout, so it may
-// fire late by up to the interval between those calls.
+// periodic calls of [Conn.ReleaseGoroutinesOfIdleStreams] check the timeout, so
+// it may fire late by up to the interval between those calls.
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	t.recv.handlerSuspension.idleTimeout = after
 }
 
-// requestIdleScan calls [Options.OnIdleScanNeeded], unless it has been called
-// since the last call of SuspendIdleHandlers.
+// scheduleIdleStreamCheck calls [Options.OnStreamHandlerIdle], unless it has
+// been called since the last call of ReleaseGoroutinesOfIdleStreams.
 func (c *Conn) scheduleIdleStreamCheck() {
 	if c.opts.OnStreamHandlerIdle != nil && !c.isIdleStreamCheckPending.Load() && !c.isIdleStreamCheckPending.Swap(true) {
 		c.opts.OnStreamHandlerIdle()
 	}
 }
 
-// SuspendIdleHandlers releases the goroutines of streams that have been waiting
-// in WaitReadableOrReleaseGoroutine since the previous call, and returns their
-// number. It also enforces the idle timeouts set by SetIdleTimeout, and returns
-// the time until the next one expires, or 0 if there is none.
+// ReleaseGoroutinesOfIdleStreams releases the goroutines of streams that have
+// been waiting in WaitReadableOrReleaseGoroutine since the previous call, and
+// returns their number. It also enforces the idle timeouts set by
+// SetIdleTimeout, and returns the time until the next one expires, or 0 if
+// there is none.
 func (c *Conn) ReleaseGoroutinesOfIdleStreams() (parked int, nextTimeout time.Duration) {
 	c.isIdleStreamCheckPending.Store(false)
 	c.mu.Lock()

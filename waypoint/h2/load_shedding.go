@@ -2,10 +2,11 @@ package h2
 
 import "github.com/gowaypoint/gowaypoint/waypoint/message"
 
-// CountBusyAndStalledStreams counts the streams of a server connection for load
-// shedding. The first result is the number of streams that are not idle. The
-// second is how many of those are stalled. A stream is stalled if it has data
-// to send, and the peer has accepted none of its data since the previous call.
+// CountStreamsForLoadShedding counts the streams of a server connection for
+// load shedding. The first result is the number of streams that are not idle.
+// The second is how many of those are stalled. A stream is stalled if it has
+// data to send, and the peer has accepted none of its data since the previous
+// call.
 func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {
@@ -20,7 +21,7 @@ func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
 //
 // It prefers the oldest stream whose peer has stopped reading. That means a
 // stream with data to send, of which the peer has accepted none since the last
-// call to [Conn.CountBusyAndStalledStreams] or ShedStream. Otherwise it resets
+// call to [Conn.CountStreamsForLoadShedding] or ShedStream. Otherwise it resets
 // the newest stream, which has waited for the shortest time.
 func (c *Conn) ShedStream() bool {
 	var victim *Stream

@@ -36,14 +36,14 @@ type MemoryBudget struct {
 	recvWindowGrowthBytes       atomic.Int64
 	queuedBytes                 atomic.Int64
 	bytesReservedByCallers      atomic.Int64
-	initialWindowForCurrentLoad atomic.Int64 // set by FitInitialWindowToRequestCount; 0 if never set
+	initialWindowForCurrentLoad atomic.Int64 // set by AdjustInitialWindowForLoad; 0 if never set
 
 	// openTunnelCount is the number of tunnels that clients have open. Clients
 	// can fill the windows of all their tunnels before the proxy can react, so
 	// the initial window also shrinks when these windows together would exceed
 	// half the limit.
 	openTunnelCount atomic.Int64
-	// tunnelStreamWindowBytes is the initial window, in bytes, of streams that
+	// initialWindowForTunnels is the initial window, in bytes, of streams that
 	// clients open. Zero means normalInitialWindow.
 	initialWindowForTunnels atomic.Int64
 }
@@ -68,7 +68,7 @@ func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 // windows of open streams exceed their initial size.
 func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.recvWindowGrowthBytes.Load() }
 
-// FitInitialWindowToRequestCount shrinks or restores the initial HTTP/2 stream
+// AdjustInitialWindowForLoad shrinks or restores the initial HTTP/2 stream
 // window to suit the given number of in-flight requests. It chooses a size at
 // which all their windows together use at most a quarter of the memory limit.
 // Each connection announces the new size with its next request or response.

@@ -14,7 +14,7 @@ type NonBlockingWriter interface {
 	FinishWrite() error
 }
 
-// A directWriter decides when a stream writes its frame to the transport
+// An inlineWriteState decides when a stream writes its frame to the transport
 // itself, instead of waking the connection's writer goroutine.
 //
 // The writer goroutine combines the frames of many streams into one system
@@ -33,8 +33,8 @@ type inlineWriteState struct {
 	consecutiveOneFrameFlushes int // consecutive batches that had one such frame
 	inlineWritesAllowed        int // direct writes permitted before the next batch
 
-	// inProgress is true while a direct write uses the transport. It stays true
-	// if the write fails, so that no later frame is sent.
+	// isWriteInProgress is true while a direct write uses the transport. It
+	// stays true if the write fails, so that no later frame is sent.
 	isWriteInProgress bool
 	err               error // the error of a failed direct write
 }
@@ -54,8 +54,8 @@ const (
 	maxDirectWriteSize = 8 << 10
 )
 
-// recordBatch updates the number of permitted direct writes when the writer
-// goroutine takes a batch of frames.
+// updateAllowanceOnFlush updates the number of permitted direct writes when the
+// writer goroutine takes a batch of frames.
 func (d *inlineWriteState) updateAllowanceOnFlush() {
 	switch d.queuedHeadersAndDataFrames {
 	case 0: // control frames reveal nothing about the load

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A nonBlockingTransport is a [memoryTransport] that supports direct writes.
+// A fakeNonBlockingTransport is a [memoryTransport] that supports direct
+// writes.
 type fakeNonBlockingTransport struct {
 	*memoryTransport
 	// These fields are guarded by the transport's lock.
@@ -153,10 +154,10 @@ func TestSingleCPUAlwaysUsesWriterGoroutine(t *testing.T) {
 	})
 }
 
-// TestCombinedFramesStopDirectWrites verifies that frames go through the writer
-// goroutine again once it has had several frames to combine. It also verifies
-// that a direct write to a stalled peer does not block its stream, and that
-// later frames do not overtake it.
+// TestWriterGoroutineTakesOverWhenFramesAreBatched verifies that frames go
+// through the writer goroutine again once it has had several frames to combine.
+// It also verifies that a direct write to a stalled peer does not block its
+// stream, and that later frames do not overtake it.
 func TestWriterGoroutineTakesOverWhenFramesAreBatched(t *testing.T) {
 	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()

@@ -17,9 +17,9 @@ type Options struct {
 	// limit.
 	MaxConcurrentStreams uint32
 
-	// AssumedPeerMaxStreams is the stream limit that a client assumes until the
-	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
-	// 6.5.2 recommends for servers.
+	// MaxStreamsBeforePeerSettings is the stream limit that a client assumes
+	// until the server's SETTINGS arrive. The default is 100, the minimum that
+	// RFC 9113, 6.5.2 recommends for servers.
 	MaxStreamsBeforePeerSettings uint32
 
 	// InitialWindow is the receive window of a new stream, in bytes. The
@@ -99,10 +99,10 @@ type Options struct {
 	// must not block.
 	OnGoAway func(*Conn)
 
-	// OnIdleScanNeeded, if non-nil, is called when a handler waits for data and
-	// [Conn.SuspendIdleHandlers] should therefore be called. It is called at
-	// most once between two calls of that method, from any goroutine, and must
-	// not block.
+	// OnStreamHandlerIdle, if non-nil, is called when a handler waits for data
+	// and [Conn.ReleaseGoroutinesOfIdleStreams] should therefore be called. It
+	// is called at most once between two calls of that method, from any
+	// goroutine, and must not block.
 	OnStreamHandlerIdle func()
 
 	// Logger receives stream errors at debug level and handler panics at error
@@ -198,10 +198,10 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// tokensEarnedBySendingData holds the tokens earned by sending data, which
-	// are spent first. They are not capped by burst, because a client that
-	// reads a large download in small reads may respond to one window of DATA
-	// with thousands of WINDOW_UPDATEs before it receives more.
+	// bonusTokens holds the tokens earned by sending data, which are spent
+	// first. They are not capped by burst, because a client that reads a large
+	// download in small reads may respond to one window of DATA with thousands
+	// of WINDOW_UPDATEs before it receives more.
 	bonusTokens int
 }
 
@@ -229,7 +229,7 @@ func (b *tokenBucket) take(n int) bool {
 
 func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
-// controlFramesAllowedPerDataFrame is how many extra control frames, such as
+// controlFrameQuotaPerDataFrame is how many extra control frames, such as
 // WINDOW_UPDATE, the peer may send for each frame of data without hitting the
 // control frame rate limit.
 //
@@ -238,7 +238,7 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 // WINDOW_UPDATE for the stream and one for the connection.
 const controlFrameQuotaPerDataFrame = 20
 
-// minDataSizeToAllowControlFrames protects against a peer that reads a large
+// minDataFrameSizeToRaiseQuota protects against a peer that reads a large
 // response one byte at a time (CVE-2019-9511).
 //
 // Each DATA frame sent normally allows the peer to send more control frames. A
@@ -247,7 +247,7 @@ const controlFrameQuotaPerDataFrame = 20
 // allows further updates, without end.
 const minDataFrameSizeToRaiseQuota = 1 << 10
 
-// maxControlFramesEarnedByData caps the allowance of control frames that a peer
+// maxExtraControlFrameQuota caps the allowance of control frames that a peer
 // can accumulate. The allowance grows with each DATA frame sent to the peer.
 // The cap permits two WINDOW_UPDATE frames, for the stream and the connection,
 // for every 4 KiB of the largest possible window (2 GiB).

@@ -14,10 +14,10 @@ type recvWindow struct {
 	size           int64 // limit on bytes sent but not yet read
 	availableBytes int64 // bytes that the peer may still send
 
-	// readRateSampleStartNanos is the start of the current read rate sample, in
-	// nanoseconds since Conn.startTime.
+	// throughputSampleStartNanos is the start of the current read rate sample,
+	// in nanoseconds since Conn.startTime.
 	throughputSampleStartNanos int64
-	bytesReadInCurrentSample   int64 // credit returned since readRateSampleStartNanos
+	bytesReadInCurrentSample   int64 // credit returned since throughputSampleStartNanos
 	hasPreviousRateSample      bool  // this is not the stream's first sample
 
 	didReaderDrainBuffer bool // queue ran empty since the last credit
@@ -137,9 +137,9 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 	return 2 * w.size
 }
 
-// desiredSizeOnHighLatencyPath returns the desired size of the receive window
-// on a high-latency connection. The size is eight times the number of bytes
-// read per round trip, but at most four times the current size.
+// computeTargetSizeFromBDP returns the desired size of the receive window on a
+// high-latency connection. The size is eight times the number of bytes read per
+// round trip, but at most four times the current size.
 //
 // The factor of eight has two reasons. The measurement may see only half of the
 // real rate, because a blocked sender sends a whole window at once, and the
@@ -170,25 +170,26 @@ func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-bas
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
 // stream on the connection, even if that makes a window negative (RFC 9113,
-// 6.9.2). When many streams are in flight,
-// [Budget.FitInitialWindowToRequestCount] lowers the initial window, and each
-// connection announces the change before its next request or response. Streams
-// that are being read receive credit as before and are barely affected. Streams
-// that are not being read buffer less data.
+// 6.9.2). When many streams are in flight, [Budget.AdjustInitialWindowForLoad]
+// lowers the initial window, and each connection announces the change before
+// its next request or response. Streams that are being read receive credit as
+// before and are barely affected. Streams that are not being read buffer less
+// data.
 
-// announcedInitialWindow tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
+// initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
 type initialWindowSetting struct {
 	size                  int64 // value in the last SETTINGS sent
 	isAwaitingSettingsAck bool  // the peer has not acknowledged size
 	deltaFromPreviousSize int64 // size minus the previous value
-	// appliesFromStreamID is, on a client, the ID of the first stream opened
-	// with the new size. Streams with lower IDs started with the previous size.
+	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
+	// opened with the new size. Streams with lower IDs started with the
+	// previous size.
 	firstStreamIDWithNewSize uint32
 }
 
-// streamStartedWithOldSize reports whether an unacknowledged change of
+// wasStreamOpenedBeforeChange reports whether an unacknowledged change of
 // SETTINGS_INITIAL_WINDOW_SIZE must be applied to the stream with the given ID.
 // That is the case if the stream was opened with the old window size.
 func (f *initialWindowSetting) wasStreamOpenedBeforeChange(c *Conn, id uint32) bool {
@@ -221,7 +222,7 @@ func (c *Conn) announceInitialWindow() {
 	o.wakeWriter()
 }
 
-// windowChangeAwaitingSettingsAck returns the pending change, in bytes, to the
+// unackedInitialWindowDelta returns the pending change, in bytes, to the
 // receive window of s from a SETTINGS frame that the peer has not acknowledged
 // yet. It returns 0 if there is none. The change matters before the
 // acknowledgment arrives, because the peer may use the new window as soon as it

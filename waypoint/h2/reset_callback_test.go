@@ -44,9 +44,9 @@ func TestClearingResetCallbackWaitsForRunningCallback(t *testing.T) {
 	}
 }
 
-// TestResetKeepsUnreadTunnelDataButDiscardsResponse verifies that data received
-// on a tunnel before a reset can be read ahead of the error, whereas an
-// ordinary response is discarded.
+// TestOnlyTunnelDataStaysReadableAfterReset verifies that data received on a
+// tunnel before a reset can be read ahead of the error, whereas an ordinary
+// response is discarded.
 func TestOnlyTunnelDataStaysReadableAfterReset(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)

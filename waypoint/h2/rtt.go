@@ -54,10 +54,10 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 	}
 }
 
-// adjustForRTTIncrease returns an updated round-trip time if the network has
-// become slower. If even the fastest of the recent PINGs took much longer than
-// knownRTT, the result is that PING's round-trip time. Otherwise the result is
-// knownRTT.
+// raiseRTTIfPingsAreSlower returns an updated round-trip time if the network
+// has become slower. If even the fastest of the recent PINGs took much longer
+// than knownRTT, the result is that PING's round-trip time. Otherwise the
+// result is knownRTT.
 func (p *rttEstimator) raiseRTTIfPingsAreSlower(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbeRTTNanos[0].Load())
 	for i := range p.recentProbeRTTNanos {
@@ -111,7 +111,7 @@ func (c *Conn) maybeProbeRTT() {
 	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
-// recordDataReceived records that a DATA frame arrived, which allows
+// allowNextPingAfterData records that a DATA frame arrived, which allows
 // maybeProbeRTT to send the next PING.
 func (p *rttEstimator) allowNextPingAfterData() {
 	if p.noDataSinceLastPingAck.Load() {
@@ -119,8 +119,8 @@ func (p *rttEstimator) allowNextPingAfterData() {
 	}
 }
 
-// onProbeAck records the round-trip time of the PING sent by maybeProbeRTT,
-// when its acknowledgment arrives.
+// recordRTTFromPingAck records the round-trip time of the PING sent by
+// maybeProbeRTT, when its acknowledgment arrives.
 func (p *rttEstimator) recordRTTFromPingAck(c *Conn) {
 	if !p.probePending.Load() {
 		return

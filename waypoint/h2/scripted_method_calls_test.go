@@ -186,7 +186,7 @@ func (u *streamDriver) Suspend() func() {
 	}
 }
 
-// endHandlerOrReset simulates the application finishing with the stream under
+// finishUsingStream simulates the application finishing with the stream under
 // test. On a server connection, the stream's handler returns. On a client
 // connection, the stream is reset with CANCEL.
 func (u *streamDriver) finishUsingStream() {
@@ -318,8 +318,8 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
 }
 
-// nextPooledBodyBuffer returns the next n bytes of the test body in a pooled
-// [chunk], the buffer type that a stream can send without copying.
+// fillPooledBufferWithTestData returns the next n bytes of the test body in a
+// pooled [chunk], the buffer type that a stream can send without copying.
 func (u *streamDriver) fillPooledBufferWithTestData(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))

@@ -14,12 +14,12 @@ package h2
 // been read, so a tunnel with small responses gets no credit for thousands of
 // requests. Such a tunnel is distinguished from a stalled one by the data that
 // its client sends, because a client that sends another request has read the
-// previous response. See estimatePeerReadBytes.
+// previous response. See updateEstimateOfBytesPeerRead.
 
-// A sendWindowFairness stops streams whose receivers are not reading from using
-// up the connection's HTTP/2 send window. The less of that window remains, the
-// less each stream may have in flight (sent but not yet covered by a
-// WINDOW_UPDATE). It is guarded by Conn.writer.mu.
+// A perStreamSendLimits stops streams whose receivers are not reading from
+// using up the connection's HTTP/2 send window. The less of that window
+// remains, the less each stream may have in flight (sent but not yet covered by
+// a WINDOW_UPDATE). It is guarded by Conn.writer.mu.
 //
 // The first row that matches the remaining connection window applies:
 //
@@ -41,7 +41,7 @@ type perStreamSendLimits struct {
 	largestConnWindowSeen                                                           int64
 	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
 	mediumStreamQuota, smallStreamQuota                                             int64
-	// largestStreamWindowUpdateSeen is the largest credit that any stream has
+	// largestWindowUpdateIncrement is the largest credit that any stream has
 	// received in one WINDOW_UPDATE. The peer may have read this much without
 	// returning credit yet.
 	largestWindowUpdateIncrement int64
@@ -59,7 +59,7 @@ const (
 	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
-// recomputeIfWindowGrew recomputes the limits on how much of the connection's
+// updateIfConnWindowGrew recomputes the limits on how much of the connection's
 // send window each stream may use. The argument is the current connection
 // window. The method does nothing unless that window is the largest seen so
 // far.
@@ -87,9 +87,9 @@ func (h *perStreamSendLimits) updateIfConnWindowGrew(window int64) {
 	h.smallStreamQuota = max(h.mediumQuotaThreshold/100, minSmallStreamQuota)
 }
 
-// usableConnWindow returns the number of bytes of the connection's send window
-// that s may use now. A result of zero or less means that s must wait. The
-// caller must hold s.conn.writer.mu.
+// availableShareOfConnWindow returns the number of bytes of the connection's
+// send window that s may use now. A result of zero or less means that s must
+// wait. The caller must hold s.conn.writer.mu.
 func (s *Stream) availableShareOfConnWindow() int64 {
 	w, h, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
 	sent := w.largestSendWindowSeen - w.window // sent but not yet credited
@@ -109,9 +109,9 @@ func (s *Stream) availableShareOfConnWindow() int64 {
 		min(left, h.smallStreamQuota-sent))
 }
 
-// estimatePeerReadBytes updates the stream's estimate of how many sent bytes
-// the peer has already read but not yet acknowledged with WINDOW_UPDATE. It is
-// called before each write. The caller must hold s.conn.writer.mu.
+// updateEstimateOfBytesPeerRead updates the stream's estimate of how many sent
+// bytes the peer has already read but not yet acknowledged with WINDOW_UPDATE.
+// It is called before each write. The caller must hold s.conn.writer.mu.
 //
 // The estimate assumes request-response traffic inside the stream: a peer that
 // sends a new request has read the earlier responses. The latest response is

@@ -26,7 +26,7 @@ type manualFlowControlClient struct {
 	headerBlockBuf bytes.Buffer
 	enc            *hpack.Encoder
 	nextStreamID   uint32
-	// Frames of streams from captureDataFromStreamID.
+	// Frames of streams from firstStreamIDToCapture.
 	dataFrames                 chan *http2.DataFrame
 	firstStreamIDToCapture     atomic.Uint32
 	bytesReceivedOnFirstStream atomic.Int64 // received on stream 1

@@ -102,17 +102,18 @@ type queuedHeaderBlock struct {
 // Conn.writer.mu.
 type streamSendState struct {
 	window int64
-	// peakWindow is the largest send window so far. peakWindow - window is the
-	// number of bytes that have been sent but not yet credited.
+	// largestSendWindowSeen is the largest send window so far.
+	// largestSendWindowSeen - window is the number of bytes that have been sent
+	// but not yet credited.
 	largestSendWindowSeen int64
-	// estimatedPeerReadBytes is the number of uncredited bytes that the peer is
-	// assumed to have read. See estimatePeerReadBytes.
+	// bytesAssumedReadByPeer is the number of uncredited bytes that the peer is
+	// assumed to have read. See updateEstimateOfBytesPeerRead.
 	bytesAssumedReadByPeer int64
-	// sendWindowUsedAtLastPeerData is the number of uncredited bytes that had
+	// unackedBytesAtStartOfReply is the number of uncredited bytes that had
 	// been sent when the latest reply to the peer began.
 	unackedBytesAtStartOfReply int64
-	// lastSeenPeerDataFrameCount is the value of Stream.dataFramesReceived when
-	// the latest reply began.
+	// framesReceivedAtStartOfReply is the value of Stream.dataFramesReceived
+	// when the latest reply began.
 	framesReceivedAtStartOfReply uint32
 	windowUpdateReceived         bool // at least one WINDOW_UPDATE arrived
 
@@ -122,12 +123,13 @@ type streamSendState struct {
 	waitingForBufferSpace bool // on dataWritableCond or headersWritableCond
 	writeBlockedOnPeer    bool // a write waits for the peer to read
 	hasQueuedAnyFrame     bool
-	// lastFrameOffsetInOutput is the offset of the stream's last frame in
-	// conn.writer.buf. It is valid only if bufferSwapCountAtLastFrame equals
+	// lastFrameOffsetInWriteBuffer is the offset of the stream's last frame in
+	// conn.writer.buf. It is valid only if lastFrameBufferGeneration equals
 	// conn.writer.bufferSwapCount.
 	lastFrameOffsetInWriteBuffer int32
 	lastFrameBufferGeneration    uint64
-	writePositionAtLastCheck     outputFrameLocation // last frame seen by CountBusyAndStalledStreams
+	// Last frame seen by CountStreamsForLoadShedding.
+	writePositionAtLastCheck outputFrameLocation
 
 	sendWindowCond sync.Cond // signals new send credit
 	err            *message.ResetError
@@ -241,10 +243,10 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 	return b, nil
 }
 
-// Await waits until Read would not block, so that the caller need not hold a
-// buffer while it waits for the peer. It returns nil if data is available.
-// Otherwise it returns the error that Read would return, such as io.EOF or a
-// *message.ResetError.
+// WaitReadable waits until Read would not block, so that the caller need not
+// hold a buffer while it waits for the peer. It returns nil if data is
+// available. Otherwise it returns the error that Read would return, such as
+// io.EOF or a *message.ResetError.
 func (s *Stream) WaitReadable() error {
 	s.recv.mu.Lock()
 	defer s.recv.mu.Unlock()
@@ -616,7 +618,8 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
 		o.buf.b[w.lastFrameOffsetInWriteBuffer+4] |= flagEndStream
-		o.inlineWrites.queuedHeadersAndDataFrames++ // a direct write would have needed a second frame
+		// A direct write would have needed a second frame.
+		o.inlineWrites.queuedHeadersAndDataFrames++
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)

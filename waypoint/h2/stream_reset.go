@@ -128,8 +128,8 @@ func (s *Stream) fail(e *message.ResetError) {
 	}
 }
 
-// A dataKeptAfterReset specifies which received data remains readable after a
-// stream is reset.
+// A unreadDataPolicyOnReset specifies which received data remains readable
+// after a stream is reset.
 type unreadDataPolicyOnReset uint8
 
 const (

@@ -15,7 +15,7 @@ type tunnel struct{ *Stream }
 
 var _ message.FramedBodyWriter = tunnel{}
 
-// WriteFramed implements [message.PrefixSuffixWriter].
+// WriteFramed implements [message.FramedBodyWriter].
 func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
 	if b != nil {
 		return t.writeBlock(before, b, after)
@@ -83,7 +83,7 @@ func (t tunnel) CanReadWithoutBlocking() bool {
 	return r.bodyQueue.queuedBytes > 0 || r.endStream || r.err != nil || r.readClosed
 }
 
-// StopReading implements [message.ReadStopper].
+// StopReading implements [message.ReadSideCloser].
 func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()

@@ -89,7 +89,7 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 	}
 }
 
-// TestPeerReadEstimateGrowsWhenPeerSendsData tests how a stream guesses the
+// TestDataFromPeerImpliesItReadEarlierResponse tests how a stream guesses the
 // number of sent bytes that the peer has read but not yet acknowledged with
 // WINDOW_UPDATE. The guess must rise when the peer sends data, which suggests
 // that it has read the earlier responses.
@@ -161,10 +161,10 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestTunnelCountScalesWindows verifies that the initial receive window of
-// tunnels adapts to their number. The window is halved when all windows
-// together exceed half of the memory limit. It is doubled again, up to the
-// configured size, when they use less than an eighth.
+// TestInitialWindowAdaptsToNumberOfTunnels verifies that the initial receive
+// window of tunnels adapts to their number. The window is halved when all
+// windows together exceed half of the memory limit. It is doubled again, up to
+// the configured size, when they use less than an eighth.
 func TestInitialWindowAdaptsToNumberOfTunnels(t *testing.T) {
 	b := NewBudget(mib)
 	for _, c := range []struct{ tunnels, window int64 }{
@@ -205,9 +205,10 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	}
 }
 
-// TestWindowTargetForHighRTT verifies the receive window size that is chosen
-// for a high-latency connection, based on the bytes read per round trip. It
-// also verifies that the measurement restarts after each round trip.
+// TestReceiveWindowIsSizedFromBytesPerRoundTrip verifies the receive window
+// size that is chosen for a high-latency connection, based on the bytes read
+// per round trip. It also verifies that the measurement restarts after each
+// round trip.
 func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 	const rtt = 10
 	for _, c := range []struct{ now, read, want, since, readAfter int64 }{

@@ -61,8 +61,9 @@ func TestFrameHeaderEncoding(t *testing.T) {
 	}
 }
 
-// TestClosedStreamsRemembersCause verifies that the last 256 locally reset
-// streams are remembered, no matter how many streams close in other ways.
+// TestLast256LocallyResetStreamsAreRemembered verifies that the last 256
+// locally reset streams are remembered, no matter how many streams close in
+// other ways.
 func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 	var c closedStreamHistory
 	for _, cause := range []closeCause{causeLocalReset, causeCompleted, causePeerReset} {

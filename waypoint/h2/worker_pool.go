@@ -34,8 +34,8 @@ const (
 	workerTrimInterval = time.Second
 )
 
-// A streamHandlerJob is a job for a [WorkerPool]. It runs a stream's handler,
-// or resumes a handler that released its goroutine while the stream was idle.
+// A workerPoolTask is a job for a [WorkerPool]. It runs a stream's handler, or
+// resumes a handler that released its goroutine while the stream was idle.
 type workerPoolTask struct {
 	stream                 *Stream
 	resumeSuspendedHandler func() // nil to start the handler

@@ -59,8 +59,8 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	}
 }
 
-// TestQueuePopsWholeChunks verifies that popChunk returns a chunk entirely or
-// not at all, including the remainder of a partly read chunk.
+// TestByteQueuePopsEntireBufferOrNothing verifies that popChunk returns a chunk
+// entirely or not at all, including the remainder of a partly read chunk.
 func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 	var q pooledByteQueue
 	text := bytes.Repeat([]byte("0123456789"), 3000)
@@ -86,7 +86,7 @@ func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 	}
 }
 
-// TestBytesAreCopiedIntoBufferHeadroomOnlyIfTheyFit tests an edge case of
+// TestVectoredWriteDoesNotOverflowBufferHeadroom tests an edge case of
 // buildVectoredWriteBuffers. Each DATA payload buffer has chunkHeadroom spare
 // bytes in front, and the function copies the preceding output there to fill
 // whole TLS records. The preceding output must be copied if it fits exactly,

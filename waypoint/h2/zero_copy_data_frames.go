@@ -7,8 +7,8 @@ import (
 // LargeBodyTransport is an optional interface of a transport. It lets a
 // connection transfer large bodies with fewer copies and system calls.
 type LargeBodyTransport interface {
-	// SupportsBulkIO reports whether the connection should use ReadNonBlocking
-	// and WriteBuffers.
+	// SupportsVectoredIO reports whether the connection should use
+	// ReadNonBlocking and WriteBuffers.
 	SupportsVectoredIO() bool
 	// ReadNonBlocking is a non-blocking Read. It returns [ErrWouldBlock] if no
 	// data is available.

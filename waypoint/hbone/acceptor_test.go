@@ -374,8 +374,8 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 	})
 }
 
-// nopSuspendableHandler is an [h2.GoroutineReleasingHandler] that does nothing
-// when its idle tunnel is resumed.
+// noopTunnelHandler is an [h2.SuspendableStreamHandler] that does nothing when
+// its idle tunnel is resumed.
 type noopTunnelHandler struct{}
 
 func (noopTunnelHandler) Suspend() func() { return func() {} }

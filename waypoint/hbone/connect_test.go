@@ -107,8 +107,8 @@ func TestConnectOnClosedConnIsRetriable(t *testing.T) {
 	})
 }
 
-// TestPeerInfoIdentityNeedsOneURI verifies that PeerInfo.Identity is set only
-// if the peer's certificate has exactly one URI SAN.
+// TestPeerIdentityRequiresExactlyOneURISAN verifies that PeerInfo.Identity is
+// set only if the peer's certificate has exactly one URI SAN.
 func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 	a, b := &url.URL{Scheme: "spiffe", Host: "a"}, &url.URL{Scheme: "spiffe", Host: "b"}
 	for _, c := range []struct {

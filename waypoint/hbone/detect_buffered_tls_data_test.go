@@ -42,8 +42,8 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 	}
 }
 
-// TestReadableLeavesTLSUsable verifies that calling Readable does not break a
-// healthy TLS connection.
+// TestTLSConnStillWorksAfterPollingForData verifies that calling Readable does
+// not break a healthy TLS connection.
 func TestTLSConnStillWorksAfterPollingForData(t *testing.T) {
 	server, client := newTLSPair(t)
 	conn := FromNetConn(client).(*TLSConn)

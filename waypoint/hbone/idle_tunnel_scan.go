@@ -56,8 +56,8 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 	}
 }
 
-// waitForScanInterval sleeps for idleTunnelScanInterval, or less if there are
-// many goroutines. It returns false if done is closed first.
+// sleepUntilNextIdleTunnelCheck sleeps for idleTunnelScanInterval, or less if
+// there are many goroutines. It returns false if done is closed first.
 func sleepUntilNextIdleTunnelCheck(done <-chan struct{}) bool {
 	for range idleTunnelScanInterval / idleScanIntervalUnderLoad {
 		select {

@@ -16,14 +16,15 @@ type idleTunnel interface {
 	SetIdleTimeout(time.Duration)
 }
 
-// A resumeFunc is an [h2.GoroutineReleasingHandler] that is called when its
-// tunnel resumes.
+// A tunnelResumeCallback is an [h2.SuspendableStreamHandler] that is called
+// when its tunnel resumes.
 type tunnelResumeCallback func()
 
 func (f tunnelResumeCallback) Suspend() func() { return f }
 
-// TestIdleTimeoutsExpireAfterScansStop verifies that each tunnel's idle timeout
-// expires on time, although no scan runs while all tunnels are suspended.
+// TestIdleTimeoutFiresWhileAllTunnelsAreSuspended verifies that each tunnel's
+// idle timeout expires on time, although no scan runs while all tunnels are
+// suspended.
 func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 	timeouts := make(map[int]time.Duration)
 	withTestAcceptor(t, func(p *testAcceptor) {
@@ -49,8 +50,8 @@ func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 	})
 }
 
-// TestSuspendedTunnelRequestsNoScan verifies that a connection requests scans
-// only until its idle tunnel has released its goroutine.
+// TestIdleChecksStopOnceTunnelIsSuspended verifies that a connection requests
+// scans only until its idle tunnel has released its goroutine.
 func TestIdleChecksStopOnceTunnelIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		requests := make(chan struct{}, 10)

@@ -29,7 +29,7 @@ func FromNetConn(c net.Conn) message.TransportConn {
 
 type netConnAdapter struct{ net.Conn }
 
-// tcpConnMethods is implemented by *net.TCPConn and *socket.
+// tcpLikeConn is implemented by *net.TCPConn and *socket.
 type tcpLikeConn interface {
 	net.Conn
 	syscall.Conn
@@ -63,9 +63,9 @@ func resetConn(c net.Conn) {
 
 func (c *netConnAdapter) OnReset(func(*message.ResetError)) {}
 
-// Readable reports whether Read would return immediately with data, EOF or an
-// error. An HTTP/1.1 connection that has received unsolicited data cannot be
-// reused. Readable must not be called concurrently with Read.
+// CanReadWithoutBlocking reports whether Read would return immediately with
+// data, EOF or an error. An HTTP/1.1 connection that has received unsolicited
+// data cannot be reused. Readable must not be called concurrently with Read.
 func (c *netConnAdapter) CanReadWithoutBlocking() bool {
 	s, ok := c.Conn.(tcpLikeConn)
 	return !ok || h1.IsSocketReadable(s)

@@ -15,8 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A resetTimeRecorder is a tunnel that accepts all writes and records when it
-// is first reset.
+// A fakeTunnelRecordingReset is a tunnel that accepts all writes and records
+// when it is first reset.
 type fakeTunnelRecordingReset struct {
 	message.TransportConn
 	startTime         time.Time

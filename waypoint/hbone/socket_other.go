@@ -8,8 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// socketSyscallState is empty on this platform, where net.TCPConn does all
-// I/O.
+// socketSyscallState is empty on this platform, where net.TCPConn does all I/O.
 type socketSyscallState struct{}
 
 func (s *socket) init() {}

@@ -55,10 +55,10 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// SupportsBulkIO implements [h2.LargeBodyTransport].
+// SupportsVectoredIO implements [h2.LargeBodyTransport].
 func (c *TLSConn) SupportsVectoredIO() bool { return c.tlsRecordBatcher != nil }
 
-// RoundTrip implements [h2.RTTReporter].
+// RoundTripTime implements [h2.RTTReporter].
 func (c *TLSConn) RoundTripTime() time.Duration {
 	if c.tlsRecordBatcher == nil {
 		return 0

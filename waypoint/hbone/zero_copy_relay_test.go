@@ -73,8 +73,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.MemoryB
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
-// copyWithMixedReadMethods copies data from src to dst. It mostly uses the
-// zero-copy ReadBlock method, and occasionally Read.
+// relayUsingZeroCopyAndPlainReads copies data from src to dst. It mostly uses
+// the zero-copy ReadBlock method, and occasionally Read.
 func relayUsingZeroCopyAndPlainReads(dst, src message.TransportConn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {

@@ -159,8 +159,8 @@ func (f *Fields) NthValue(name string, i int) (value string, ok bool) {
 	return "", false
 }
 
-// Joined returns all values of the named header, joined by commas. name must be
-// lower-case.
+// GetCommaJoinedValues returns all values of the named header, joined by
+// commas. name must be lower-case.
 func (f *Fields) GetCommaJoinedValues(name string) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {

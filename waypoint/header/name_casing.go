@@ -23,8 +23,8 @@ type NameCasing struct {
 	properCase          bool              // write other names Like-This
 }
 
-// ProperCase is a [NameCasing] that capitalizes each word of every header name,
-// as in "Content-Type".
+// TitleCaseHeaderNames is a [NameCasing] that capitalizes each word of every
+// header name, as in "Content-Type".
 var TitleCaseHeaderNames = &NameCasing{properCase: true}
 
 // NewNameCasing returns a NameCasing with no recorded header names. If

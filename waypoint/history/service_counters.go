@@ -16,8 +16,8 @@ const (
 	numLatencyBuckets         = 31 * latencyBucketsPerDoubling
 )
 
-// A ServiceCountersCache caches the counters of a filter chain's Service, which
-// saves a map lookup per request. The zero value is ready to use.
+// A CachedServiceCounters caches the counters of a filter chain's Service,
+// which saves a map lookup per request. The zero value is ready to use.
 type CachedServiceCounters struct {
 	cachedCounters atomic.Pointer[serviceCounters]
 }
@@ -71,7 +71,7 @@ func bucketUpperBound(bucket int) uint32 {
 	return uint32(uint64(bucket-shift*latencyBucketsPerDoubling+1)<<shift - 1)
 }
 
-// flushCountsToHistory appends a [Point] with the current counts to the
+// flushCountsToHistory appends a [TrafficSample] with the current counts to the
 // Service's history and resets the counters.
 func (s *serviceCounters) flushCountsToHistory() {
 	p := TrafficSample{Denied: s.deniedCount.Swap(0), Errors: s.tcpSessionCountByOutcome[1].Swap(0)}
@@ -101,8 +101,8 @@ func (s *serviceCounters) flushCountsToHistory() {
 	}
 }
 
-// points returns a copy of the Service's traffic history, with one [Point] per
-// sampling interval, oldest first.
+// points returns a copy of the Service's traffic history, with one
+// [TrafficSample] per sampling interval, oldest first.
 func (s *serviceCounters) points() []TrafficSample {
 	points := make([]TrafficSample, 0, min(s.sampleCount, PointsPerSeries))
 	for i := max(s.sampleCount-PointsPerSeries, 0); i < s.sampleCount; i++ {

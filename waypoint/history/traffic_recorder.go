@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// SampleInterval is the interval that one [Point] covers. At this
+	// SampleInterval is the interval that one [TrafficSample] covers. At this
 	// resolution, a chart has a useful shape within a minute of the first
 	// request.
 	SampleInterval = 5 * time.Second
@@ -28,8 +28,8 @@ const (
 	maxServices = 5000
 )
 
-// A Point summarizes the requests and TCP sessions that completed in one
-// [SampleInterval].
+// A TrafficSample summarizes the requests and TCP sessions that completed in
+// one [SampleInterval].
 type TrafficSample struct {
 	// Requests includes Errors and Denied.
 	Requests uint32 `json:"requests,omitempty"`

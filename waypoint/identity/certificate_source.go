@@ -113,14 +113,14 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 	return &combinedFileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), certsFromCA: ca}, nil
 }
 
-// credentialKinds specifies which credentials to obtain from a certificate
+// credentialSelection specifies which credentials to obtain from a certificate
 // source, such as a CA or mounted files. The choices are the workload
 // certificate with its private key, the mesh's root certificates, or both.
 type credentialSelection struct{ includesKeyPair, includesRoots bool }
 
 var keyPairAndRoots = credentialSelection{includesKeyPair: true, includesRoots: true}
 
-// A mountedFilesAndCASource is a [CertificateSource] that reads the mounted
+// A combinedFileAndCASource is a [CertificateSource] that reads the mounted
 // credentials from files and obtains the rest from the CA.
 type combinedFileAndCASource struct {
 	files       *fileSource

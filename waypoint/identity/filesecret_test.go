@@ -72,8 +72,8 @@ func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	}
 }
 
-// issueCredentialFiles issues a workload certificate and returns the contents
-// of the three files in ./etc/certs, by file name.
+// generateWorkloadCertFiles issues a workload certificate and returns the
+// contents of the three files in ./etc/certs, by file name.
 func generateWorkloadCertFiles(t *testing.T, ca *testCA) map[string][]byte {
 	chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
 	return map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.pem}
@@ -181,9 +181,9 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	}
 }
 
-// TestCertsWrittenByEarlierProxyAreNotUsedAsMountedCerts covers certificates
-// that an earlier proxy process wrote to ./etc/certs because OUTPUT_CERTS names
-// that directory. They must not be mistaken for mounted certificates, which the
+// TestOutputCertsAreNotMistakenForMountedCerts covers certificates that an
+// earlier proxy process wrote to ./etc/certs because OUTPUT_CERTS names that
+// directory. They must not be mistaken for mounted certificates, which the
 // proxy never renews. That applies to every spelling of the path.
 func TestOutputCertsAreNotMistakenForMountedCerts(t *testing.T) {
 	root := t.TempDir()

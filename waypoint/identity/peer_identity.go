@@ -45,12 +45,12 @@ func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Authentic
 	return p
 }
 
-// oidSubjectAltName is the object identifier of the subjectAltName extension
+// oidSubjectAltName is the object identifier of the oidSubjectAltName extension
 // (RFC 5280, section 4.2.1.6).
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
 // uriSANTag is the ASN.1 identifier octet of a uniformResourceIdentifier [6] in
-// a subjectAltName.
+// a oidSubjectAltName.
 const uriSANTag = 0x86
 
 // uriSANs returns the URI SANs of c exactly as they are encoded. net/url

@@ -131,9 +131,9 @@ func newTrustAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_ValidationContext{ValidationContext: ctx}}
 }
 
-// versionFromContentHash derives the version string of a local secret from its
-// public content. Equal content therefore has the same version in config_dump
-// across restarts.
+// computeSecretVersionHash derives the version string of a local secret from
+// its public content. Equal content therefore has the same version in
+// config_dump across restarts.
 func computeSecretVersionHash(parts ...[]byte) string {
 	h := sha256.New()
 	for _, p := range parts {

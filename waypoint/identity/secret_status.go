@@ -17,7 +17,7 @@ type SecretStatus struct {
 	Version     string
 	LastUpdated time.Time
 	// Secret is the resource as Envoy would dump it, with private keys replaced
-	// by "[redacted]". It is shared and must not be modified.
+	// by "[redactedBytes]". It is shared and must not be modified.
 	Secret *tlsv3.Secret
 	// Warming is true if the secret is required but has not arrived. Err holds
 	// the reason that the secret is not ready.

@@ -59,7 +59,7 @@ func encodeCertPEM(der []byte) []byte {
 type leafSpec struct {
 	uris, dns []string
 	ips       []net.IP
-	rawSAN    []byte // raw subjectAltName; replaces the names above
+	rawSAN    []byte // raw oidSubjectAltName; replaces the names above
 	notBefore time.Time
 	notAfter  time.Time
 	// The default is server and client authentication, as in istiod's

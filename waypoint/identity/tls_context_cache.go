@@ -68,7 +68,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 // takes less time than a TLS handshake.
 const contextIdleTimeout = time.Hour
 
-// A tlsContextsByKey holds compiled TLS contexts of one type, by key.
+// A compiledTLSContextMap holds compiled TLS contexts of one type, by key.
 type compiledTLSContextMap[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedTLSContext[C]

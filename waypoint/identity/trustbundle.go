@@ -19,7 +19,7 @@ type rootCertSources struct {
 	meshConfigRootsPEM []string // roots added by the mesh configuration
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
-	// trustDomainVersionHashInput holds the name and the roots of each trust
+	// domainNamesAndRootsToHash holds the name and the roots of each trust
 	// domain. It is hashed into the bundle's version, to distinguish bundles
 	// that assign the same roots to different domains.
 	domainNamesAndRootsToHash [][]byte

@@ -2,6 +2,6 @@
 
 package memory
 
-// dropResidentExecutablePages does nothing on this platform, where the waypoint runs
-// only for testing. See executable_pages_linux.go.
+// dropResidentExecutablePages does nothing on this platform, where the waypoint
+// runs only for testing. See executable_pages_linux.go.
 func dropResidentExecutablePages() error { return nil }

@@ -16,7 +16,7 @@ type FairTunnelEvictor struct {
 
 	listConnections func() []HBONEConnection
 
-	// connsBarredFromEvicting holds the connections that may not evict other
+	// connsOverFairShare holds the connections that may not evict other
 	// tunnels, with the time of the count. Their requests are rejected without
 	// taking mu, so that a thousand of them do not contend for it. Each count
 	// creates a new map, which is never modified.
@@ -33,8 +33,8 @@ type HBONEConnection struct {
 	ClientIdentity string // the client's identity
 	RemoteAddr     netip.AddrPort
 	TunnelShedder  interface {
-		// CountBusyAndStalledStreams returns the number of tunnels with work in
-		// flight, and how many of them are stalled because the client is not
+		// CountStreamsForLoadShedding returns the number of tunnels with work
+		// in flight, and how many of them are stalled because the client is not
 		// reading.
 		CountStreamsForLoadShedding() (all, stalled int)
 		// ShedStream resets one busy tunnel, preferring a stalled one. It
@@ -43,7 +43,7 @@ type HBONEConnection struct {
 	}
 }
 
-// connTunnelCounts holds the number of busy and stalled tunnels on one
+// tunnelCountsForConn holds the number of busy and stalled tunnels on one
 // connection.
 type tunnelCountsForConn struct {
 	HBONEConnection
@@ -62,16 +62,16 @@ func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
 	return &FairTunnelEvictor{listConnections: connections}
 }
 
-// busyTunnelCountInterval is the minimum time between two counts of each
+// minTimeBetweenTunnelCounts is the minimum time between two counts of each
 // client's non-idle tunnels, which load shedding uses to choose a tunnel to
 // reset. A tunnel whose client has read nothing between two counts is
 // considered stalled.
 const minTimeBetweenTunnelCounts = 250 * time.Millisecond
 
 // recountTunnelsLocked counts the non-idle tunnels of each connection and each
-// client identity. It also updates s.connsBarredFromEvicting, the set of
-// connections that already have too many tunnels to be given memory at another
-// connection's expense. The caller must hold s.mu.
+// client identity. It also updates s.connsOverFairShare, the set of connections
+// that already have too many tunnels to be given memory at another connection's
+// expense. The caller must hold s.mu.
 func (s *FairTunnelEvictor) recountTunnelsLocked() {
 	s.tunnelCountsByConn, s.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
 	for _, c := range s.listConnections() {
@@ -104,8 +104,8 @@ func (s *FairTunnelEvictor) addConnLocked(c HBONEConnection) *tunnelCountsForCon
 	return l
 }
 
-// addStreamLocked counts one more busy tunnel on the connection from addr. The
-// caller must hold s.mu.
+// incrementTunnelCountLocked counts one more busy tunnel on the connection from
+// addr. The caller must hold s.mu.
 func (s *FairTunnelEvictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 	l := s.tunnelCountsByConn[addr]
 	if l == nil { // connected after the last count

@@ -40,8 +40,8 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	}
 }
 
-// callWithLargeStack calls the given function while the goroutine uses about
-// kib KiB of stack.
+// growStackThenCall calls the given function while the goroutine uses about kib
+// KiB of stack.
 func growStackThenCall(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {

@@ -68,7 +68,7 @@ func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 	}
 }
 
-// NotifyConfigApplied notes that a new xDS configuration is active, so that the
+// OnXDSConfigApplied notes that a new xDS configuration is active, so that the
 // garbage from compiling it can be freed. The argument bytes is the size of the
 // received resources.
 //

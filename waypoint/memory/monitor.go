@@ -34,10 +34,10 @@ type Options struct {
 	// the Monitor also sets the garbage collector's limit with
 	// debug.SetMemoryLimit.
 	LimitBytes int64
-	// OnInFlightCountChange, if non-nil, is called with the total amount of
-	// in-flight work of all kinds. It need not be called again until the total
-	// exceeds upTo. If usual is true, it need not be called when the total
-	// falls either.
+	// OnActiveRequestCountChange, if non-nil, is called with the total amount
+	// of in-flight work of all kinds. It need not be called again until the
+	// total exceeds upTo. If usual is true, it need not be called when the
+	// total falls either.
 	OnActiveRequestCountChange func(work int64) (upTo int64, usual bool)
 	// TunnelEvictor resets tunnels of the busiest clients when memory is
 	// exhausted. If it is nil, no tunnels are reset.
@@ -68,7 +68,7 @@ type Monitor struct {
 	lastGCDuration          time.Duration // of the last forced collection
 	forcedGCRunning         bool          // a forced collection is running
 	isSheddingLoad          bool
-	isLoadCallbackScheduled bool // OnInFlightCountChange will be called again soon
+	isLoadCallbackScheduled bool // OnActiveRequestCountChange will be called again soon
 
 	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu          sync.Mutex   // held while gcMemoryLimitBytes is applied
@@ -98,17 +98,18 @@ type AdmissionLimiter struct {
 	inFlightCount            *atomic.Int64
 	worstCaseBytesPerRequest int64
 	// olderInFlightSample and newerInFlightSample are values of inFlight taken
-	// at least timeToReachPeakRequestMemory apart. inFlightCountSampledAt is
-	// the time of newerInFlightSample.
+	// at least requestMemoryRampUpTime apart. inFlightCountSampledAt is the
+	// time of newerInFlightSample.
 	olderInFlightSample, newerInFlightSample int64
 	inFlightCountSampledAt                   time.Time
 	maxConcurrentRequests                    atomic.Int64 // the most that fits in memory
-	// inFlightCountForNextMemoryCheck is the in-flight count, halfway to
-	// maxInFlightThatFitsInMemory, at which memory is measured again. It is
-	// guarded by the Monitor's lock.
+	// remeasureMemoryAtConcurrency is the in-flight count, halfway to
+	// maxConcurrentRequests, at which memory is measured again. It is guarded
+	// by the Monitor's lock.
 	remeasureMemoryAtConcurrency int64
-	// fastPathInFlightLimit is the in-flight count up to which work is admitted
-	// without measuring memory or calling Options.OnInFlightCountChange.
+	// maxConcurrencyWithoutChecks is the in-flight count up to which work is
+	// admitted without measuring memory or calling
+	// Options.OnActiveRequestCountChange.
 	maxConcurrencyWithoutChecks atomic.Int64
 }
 
@@ -216,13 +217,13 @@ func (m *Monitor) measureMemoryLocked() {
 // pod's memory.
 const minHeadroomForExtraMemoryCheck = 64
 
-// timeToReachPeakRequestMemory is how long after its start a request or session
-// may still be allocating memory. A measurement would underestimate such recent
+// requestMemoryRampUpTime is how long after its start a request or session may
+// still be allocating memory. A measurement would underestimate such recent
 // work. For each request or session younger than this, the Monitor therefore
 // adds its worst-case size to the measured memory.
 const requestMemoryRampUpTime = time.Second
 
-// estimateNewlyStartedRequests estimates how many of the given number of
+// estimateRecentRequestCount estimates how many of the given number of
 // in-flight requests or sessions are too new to have reached their full memory
 // use. The caller must hold the Monitor's lock.
 func (k *AdmissionLimiter) estimateRecentRequestCount(inFlight int64) int64 {
@@ -271,17 +272,18 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	}()
 }
 
-// inFlightCountReportInterval is the polling interval for the callback
-// Options.OnInFlightCountChange. The Monitor normally calls the callback only
-// when the number of in-flight requests and sessions rises. While the callback
-// returns false, the Monitor also calls it at this interval, so that the
-// callback notices when the number drops.
+// loadCallbackInterval is the polling interval for the callback
+// Options.OnActiveRequestCountChange. The Monitor normally calls the callback
+// only when the number of in-flight requests and sessions rises. While the
+// callback returns false, the Monitor also calls it at this interval, so that
+// the callback notices when the number drops.
 const loadCallbackInterval = time.Second
 
-// reportInFlightCountLocked calls Options.OnInFlightCountChange with the total
-// number of in-flight requests and sessions. It then updates the admission
-// threshold for each type of traffic. Below that in-flight count, a new request
-// or session is admitted without further checks. The caller must hold m.mu.
+// publishCurrentLoadLocked calls Options.OnActiveRequestCountChange with the
+// total number of in-flight requests and sessions. It then updates the
+// admission threshold for each type of traffic. Below that in-flight count, a
+// new request or session is admitted without further checks. The caller must
+// hold m.mu.
 func (m *Monitor) publishCurrentLoadLocked() {
 	work := int64(0)
 	for _, k := range m.admissionLimiters {
@@ -311,11 +313,11 @@ func (k *AdmissionLimiter) AdmitIfMemoryAvailable(n int64, client netip.AddrPort
 	return k == nil || n <= k.maxConcurrencyWithoutChecks.Load() || k.tryAdmitIfMemoryAvailable(client)
 }
 
-// forcedGCIntervalToDurationRatio sets the minimum time between forced garbage
+// forcedGCCooldownMultiplier sets the minimum time between forced garbage
 // collections, as a multiple of the duration of the last one.
 const forcedGCCooldownMultiplier = 20
 
-// admitAfterCheckingMemory reports whether there is enough memory to admit a
+// tryAdmitIfMemoryAvailable reports whether there is enough memory to admit a
 // new request or session from the given client. It is called when the in-flight
 // count is above the threshold for admission without checks.
 //
@@ -340,7 +342,7 @@ func (k *AdmissionLimiter) tryAdmitIfMemoryAvailable(client netip.AddrPort) bool
 		m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
 }
 
-// inFlightCountFitsInMemory reports whether the number of in-flight requests or
+// isWithinConcurrencyLimit reports whether the number of in-flight requests or
 // sessions that k counts is at most the limit computed from the last memory
 // measurement.
 func (k *AdmissionLimiter) isWithinConcurrencyLimit() bool {

@@ -76,7 +76,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 }
 
 // TestNoLimitAdmitsAllWork verifies that without a memory limit all work is
-// admitted, and that the total is still reported to OnInFlightCountChange.
+// admitted, and that the total is still reported to OnActiveRequestCountChange.
 func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var reported []int64
 	r := NewMonitor(Options{OnActiveRequestCountChange: func(work int64) (int64, bool) {
@@ -97,7 +97,7 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 			t.Fatal("refused")
 		}
 	}
-	// The monitor's timer calls OnInFlightCountChange again with this lock
+	// The monitor's timer calls OnActiveRequestCountChange again with this lock
 	// held.
 	r.mu.Lock()
 	if len(reported) != 3 || reported[2] != 16 {

@@ -84,8 +84,9 @@ func (p Chunk) Free() {
 	}
 }
 
-// SameSlice reports whether two slices have the same length and start at the
-// same address. Callers use it to detect whether a filter replaced a chunk.
+// SlicesHaveSameAddressAndLen reports whether two slices have the same length
+// and start at the same address. Callers use it to detect whether a filter
+// replaced a chunk.
 func SlicesHaveSameAddressAndLen(a, b []byte) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }

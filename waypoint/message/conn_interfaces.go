@@ -29,8 +29,8 @@ type TransportConn interface {
 	OnReset(f func(*ResetError))
 }
 
-// A ReadStopper is a [TransportConn] or [Stream] that can stop reading while it
-// continues to write.
+// A ReadSideCloser is a [TransportConn] or [Stream] that can stop reading while
+// it continues to write.
 type ReadSideCloser interface {
 	// StopReading makes pending and future Read calls fail, and discards
 	// further data from the peer. Writing is not affected. It returns false and
@@ -69,7 +69,7 @@ type BlockWriter interface {
 	WriteBlock(b Block) error
 }
 
-// A PrefixSuffixWriter is a [TransportConn] that can write part of a body
+// A FramedBodyWriter is a [TransportConn] that can write part of a body
 // together with its framing, such as a chunk-size line and the trailing CRLF.
 // If the connection itself uses frames, everything is sent in one frame when it
 // fits.

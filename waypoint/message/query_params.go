@@ -11,8 +11,8 @@ import (
 // whether it is present.
 //
 // Names and values are decoded with the given function, which is
-// [NoopQueryDecoder] or [PercentDecode]. Envoy's routes compare the raw query,
-// while its filters compare the decoded query.
+// [LeaveQueryValueEncoded] or [PercentDecode]. Envoy's routes compare the raw
+// query, while its filters compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
@@ -46,7 +46,8 @@ func (h *Head) DelQueryParam(name string) {
 	h.Path = out.String()
 }
 
-// NoopQueryDecoder returns s unchanged. It is a decoder for [Head.QueryParam].
+// LeaveQueryValueEncoded returns s unchanged. It is a decoder for
+// [Head.QueryParam].
 func LeaveQueryValueEncoded(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,

@@ -21,19 +21,19 @@ type CertificateMonitor struct {
 	ProxyStartTime time.Time // when the waypoint started
 }
 
-// certLifetimeDivisorForWarning sets when the proxy warns that its certificate
-// has not been renewed. The value 4 means that the warning starts when a
-// quarter of the certificate's lifetime remains.
+// certExpiryWarningDivisor sets when the proxy warns that its certificate has
+// not been renewed. The value 4 means that the warning starts when a quarter of
+// the certificate's lifetime remains.
 const certExpiryWarningDivisor = 4
 
-// failReadinessBeforeCertExpiry is how long before its certificate expires a
+// notReadyPeriodBeforeCertExpiry is how long before its certificate expires a
 // pod reports that it is not ready. Kubernetes takes a minute to notice,
 // because Istio's waypoint template probes every 15 s and requires four
 // failures. For a short-lived certificate, a tenth of the lifetime is used
 // instead.
 const notReadyPeriodBeforeCertExpiry = 75 * time.Second
 
-// maxNotBeforeBackdating is how far a CA may backdate a certificate to tolerate
+// maxCertBackdatingByCA is how far a CA may backdate a certificate to tolerate
 // clock skew. istiod backdates by two minutes.
 const maxCertBackdatingByCA = 2*time.Minute + 10*time.Second
 
@@ -42,8 +42,8 @@ type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
 
-// whenReadinessStartsFailing returns the time at which the pod stops being
-// ready unless the certificate is renewed.
+// timeToMarkPodNotReady returns the time at which the pod stops being ready
+// unless the certificate is renewed.
 func (v *validityPeriod) timeToMarkPodNotReady() time.Time {
 	return v.notAfter.Add(-min(notReadyPeriodBeforeCertExpiry, v.lifetime()/10))
 }

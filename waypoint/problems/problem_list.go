@@ -122,7 +122,7 @@ func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {
 	return &Tracker{log: log, notifier: notifier, sources: sources}
 }
 
-// Current returns the active problems, oldest first.
+// ListActiveProblems returns the active problems, oldest first.
 func (l *Tracker) ListActiveProblems() []Problem {
 	all, _ := l.pollSources()
 	return all

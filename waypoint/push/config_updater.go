@@ -5,7 +5,7 @@
 //     [Options.ActivateConfig].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
-//   - emptyconfig.go delays a push that removes every listener or every
+//   - empty_config_delay.go delays a push that removes every listener or every
 //     cluster.
 //
 // Only the first Config waits until it is complete, because the pod is not
@@ -149,7 +149,7 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// lastAcceptedXDSResource returns the last accepted version of the named
+// getLastAcceptedResource returns the last accepted version of the named
 // resource, or the zero Resource if there is none.
 func (u *ConfigUpdater) getLastAcceptedResource(typeURL, name string) config.Resource {
 	u.mu.Lock()

@@ -43,8 +43,8 @@ func edsClusterJSON(name, fields string) string {
 	return fmt.Sprintf(`{"name": %q, "type": "EDS", "eds_cluster_config": {"eds_config": {"ads": {}}}%s}`, name, fields)
 }
 
-// A testUpdater is a running Updater whose xDS client never connects. The test
-// delivers the updates.
+// A configUpdaterFixture is a running Updater whose xDS client never connects.
+// The test delivers the updates.
 type configUpdaterFixture struct {
 	*ConfigUpdater
 	t *testing.T
@@ -53,7 +53,8 @@ type configUpdaterFixture struct {
 	activateErr     error    // returned by ActivateConfig
 }
 
-// withUpdater calls test with a new testUpdater, in simulated time.
+// runWithConfigUpdater calls test with a new configUpdaterFixture, in simulated
+// time.
 func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		u := &configUpdaterFixture{t: t}

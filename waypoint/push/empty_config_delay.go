@@ -16,7 +16,7 @@ import (
 // a minute or two. If the Gateway was really deleted, its pods are deleted too.
 const delayBeforeApplyingEmptyConfig = 3 * time.Minute
 
-// An emptyConfigGuard postpones a push that would remove all listeners or all
+// An emptyConfigDelayer postpones a push that would remove all listeners or all
 // clusters from a serving waypoint. Such a push is presumably a mistake by an
 // istiod that has lost its view of the Kubernetes cluster. Envoy would apply it
 // and close its port immediately.
@@ -53,7 +53,7 @@ func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (c
 	return config.UnappliedResource{}, false
 }
 
-// timeUntilConfigMayApply returns how much longer the proxy must wait before it
+// computeRemainingDelay returns how much longer the proxy must wait before it
 // replaces activeConfig with nextConfig. The result is 0 unless nextConfig
 // removes all listeners or all clusters. The first call with such a
 // configuration starts the delay. The argument stream is the sequence number of

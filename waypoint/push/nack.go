@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// maxConfigPartsListedInNACK limits how many parts of the configuration a NACK
-// lists by name if they were rejected for the same reason.
+// maxNamesPerNACKReason limits how many parts of the configuration a NACK lists
+// by name if they were rejected for the same reason.
 const maxNamesPerNACKReason = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the errors for a
@@ -63,7 +63,7 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	return out
 }
 
-// unappliedInLastCompilation returns the parts of the most recently compiled
+// listUnappliedResources returns the parts of the most recently compiled
 // configuration that could not be applied.
 func (u *ConfigUpdater) listUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()

@@ -3,7 +3,7 @@
 //
 // A filter sees a request exactly once, so a recheck never runs a filter, calls
 // a service, matches a route or changes a counter. It compares the
-// [AccessControlFilters] of the filter chain that admitted the request with
+// [AccessControlFilterList] of the filter chain that admitted the request with
 // those of the new chain:
 //
 //   - An RBAC policy is a pure function, so it is evaluated again, on the

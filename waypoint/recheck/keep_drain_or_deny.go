@@ -7,8 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A KeepDrainOrDeny specifies whether an open request or connection is kept,
-// drained or denied after a configuration push. A greater value is more severe.
+// An ActionOnOpenTraffic specifies whether an open request or connection is
+// kept, drained or denied after a configuration push. A greater value is more
+// severe.
 type ActionOnOpenTraffic uint8
 
 const (

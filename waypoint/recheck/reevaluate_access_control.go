@@ -10,22 +10,22 @@ import (
 // equal keys behave alike.
 type FilterConfigHash [16]byte
 
-// AccessControlFilters lists the HTTP filters or network filters of a filter
+// AccessControlFilterList lists the HTTP filters or network filters of a filter
 // chain that affect whether a request or connection is allowed. After a
 // configuration push, the old and the new list are compared to decide whether
 // open requests may continue. The list is immutable once built. A nil
-// *AccessControlFilters is an empty list.
+// *AccessControlFilterList is an empty list.
 type AccessControlFilterList struct {
 	runOnceFilters         []runOnceFilter
 	reevaluableRBACFilters []rbacFilterEntry
 }
 
-// A nonRepeatableFilter is a filter that can reject a request or change its
+// A runOnceFilter is a filter that can reject a request or change its
 // attributes. Unlike an RBAC filter, it cannot be run again on a request that
 // is already in flight.
 type runOnceFilter struct {
 	filterConfigHash FilterConfigHash
-	// canCauseRequestDenial is true if the filter can reject a request, or if
+	// affectsAuthorization is true if the filter can reject a request, or if
 	// its output reaches a filter that can.
 	affectsAuthorization bool
 }
@@ -33,11 +33,12 @@ type runOnceFilter struct {
 type rbacFilterEntry struct {
 	configHash FilterConfigHash
 	rbacFilter filter.StatelessAuthzFilter
-	// nonRBACFiltersBefore is the number of stages that run before the policy.
+	// numPrecedingNonRBACFilters is the number of stages that run before the
+	// policy.
 	numPrecedingNonRBACFilters int
 }
 
-// AddRejectingFilter appends a filter that can reject a request, such as
+// AppendFilterThatCanDeny appends a filter that can reject a request, such as
 // ext_authz, to the list.
 func (p *AccessControlFilterList) AppendFilterThatCanDeny(key FilterConfigHash) {
 	p.AddRequestMutatingFilter(key)
@@ -81,8 +82,8 @@ func CheckConnection(old, current *AccessControlFilterList, c *filter.Conn) Deci
 		})
 }
 
-// A reevaluateRBACFunc evaluates the RBAC filter p for a request that is
-// already in flight.
+// A rbacEvaluatorFunc evaluates the RBAC filter p for a request that is already
+// in flight.
 //
 // The proxy keeps a copy of the request's attributes from before the first
 // filter, and another from after each non-RBAC filter. The argument stages is

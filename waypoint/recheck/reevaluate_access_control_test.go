@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// denyPathPolicy denies one path. denyUserHeaderPolicy denies one value of the
-// header x-user, and so depends on the filters before it.
+// fakePolicyDenyingPath denies one path. fakePolicyDenyingUser denies one value
+// of the header x-user, and so depends on the filters before it.
 type (
 	fakePolicyDenyingPath string
 	fakePolicyDenyingUser string
@@ -34,10 +34,10 @@ func denialOrNil(denied bool) *filter.Denial {
 	return nil
 }
 
-// buildFiltersAndRunRequest builds a list of test filters, and runs a request
-// for /a with the header "x-user: ann" through them. It returns the list, and
-// the copies of the request's attributes that were saved along the way. The
-// argument filters is a space-separated list of these items:
+// runSampleRequestThroughFilters builds a list of test filters, and runs a
+// request for /a with the header "x-user: ann" through them. It returns the
+// list, and the copies of the request's attributes that were saved along the
+// way. The argument filters is a space-separated list of these items:
 //
 //	guard:NAME                        a non-RBAC filter that can reject requests
 //	user:VALUE, path:VALUE            a filter that sets x-user or the path

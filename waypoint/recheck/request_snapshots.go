@@ -14,7 +14,7 @@ import (
 // SavedRequestAttributes records how a request's headers, metadata and filter
 // state looked as it passed through the filter chain. It holds one copy from
 // before the first filter, and one from after each non-RBAC filter listed in
-// [AccessControlFilters].
+// [AccessControlFilterList].
 //
 // If a push adds an RBAC policy while the request is in flight, the proxy
 // evaluates the policy on the copy that matches the policy's position in the
@@ -71,17 +71,16 @@ func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
 	return SavedRequestAttributes{list}
 }
 
-// A ConnectAttributesCache deduplicates the copies of CONNECT requests that
-// open tunnels keep for checking against new policies. The tunnels of one
-// connection usually have identical CONNECT requests, and a separate copy would
-// be a fifth of an idle tunnel's memory. The cache keeps the latest copy for
-// each of a few connections. The zero value is ready to use and safe for
-// concurrent use.
+// A CONNECTRequestCache deduplicates the copies of CONNECT requests that open
+// tunnels keep for checking against new policies. The tunnels of one connection
+// usually have identical CONNECT requests, and a separate copy would be a fifth
+// of an idle tunnel's memory. The cache keeps the latest copy for each of a few
+// connections. The zero value is ready to use and safe for concurrent use.
 type CONNECTRequestCache struct {
 	lastRequestByConnID [64]atomic.Pointer[SavedRequestAttributes]
 }
 
-// CloneOrReuseEqual returns a read-only copy of s, the saved attributes of a
+// GetDeduplicatedCopy returns a read-only copy of s, the saved attributes of a
 // CONNECT request. If the previous tunnel on the same connection had equal
 // attributes and its copy is still cached, the method returns that copy instead
 // of allocating a new one.
@@ -97,9 +96,10 @@ func (c *CONNECTRequestCache) GetDeduplicatedCopy(
 	return clone
 }
 
-// sameSnapshot reports whether two saved copies of a request have equal headers
-// and filter state. It returns false if either has dynamic metadata. CONNECT
-// requests rarely have any, so comparing it is not worthwhile.
+// equalRequestSnapshots reports whether two saved copies of a request have
+// equal headers and filter state. It returns false if either has dynamic
+// metadata. CONNECT requests rarely have any, so comparing it is not
+// worthwhile.
 func equalRequestSnapshots(a, b requestSnapshot) bool {
 	return equalRequestHeaders(a.head, b.head) && a.filterState.Equal(&b.filterState) && a.dynamicMetadata.IsEmpty() &&
 		b.dynamicMetadata.IsEmpty()
@@ -117,7 +117,7 @@ func equalRequestHeaders(a, b *message.Head) bool {
 	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
-// AttributesUnchangedByFilters holds the attributes of a request that no filter
+// ImmutableRequestAttributes holds the attributes of a request that no filter
 // changes.
 type ImmutableRequestAttributes struct {
 	DownstreamConn *filter.Conn
@@ -142,8 +142,8 @@ func CheckRequest(
 	return recheckAgainstNewFilters(old, current,
 		func(p filter.StatelessAuthzFilter, stages int, stale bool) (*filter.Denial, bool) {
 			if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
-				// An old filter rewrote the target, and the new filters might do so
-				// too.
+				// An old filter rewrote the target, and the new filters might
+				// do so too.
 				return nil, false
 			}
 			at := &s.snapshots[stages]

@@ -220,7 +220,7 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 	}
 }
 
-// TestAddingResponseHeadersLeavesTelemetryUnchanged verifies that %OPERATOR%
+// TestHeaderFormattingDoesNotModifyTelemetryRecord verifies that %OPERATOR%
 // values in added response headers can read the current response, and that the
 // request's telemetry record is unchanged afterward.
 func TestHeaderFormattingDoesNotModifyTelemetryRecord(t *testing.T) {

@@ -61,8 +61,8 @@ type compiler struct {
 	config                  *routev3.RouteConfiguration
 	ignoredFieldWarnings    []string
 	seenWarnings            map[string]bool
-	// routeFailClosedErr is the reason why the current route fails closed. It
-	// accumulates the errors found so far in the route, its virtual host and
+	// currentRouteConfigErr is the reason why the current route fails closed.
+	// It accumulates the errors found so far in the route, its virtual host and
 	// the route configuration.
 	currentRouteConfigErr error
 }
@@ -115,13 +115,13 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s: %w", field, err)
 }
 
-// repeatedFieldPath returns the path of element i of a repeated field, such as
-// "routes[2]".
+// formatFieldNameWithIndex returns the path of element i of a repeated field,
+// such as "routes[2]".
 func formatFieldNameWithIndex(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// compileRepeatedField compiles each element of list, which is the value of the
-// named repeated field. It stops at the first error, and prefixes it with the
-// element's path.
+// compileEachListElement compiles each element of list, which is the value of
+// the named repeated field. It stops at the first error, and prefixes it with
+// the element's path.
 func compileEachListElement[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := make([]C, 0, len(list))
 	for i, m := range list {

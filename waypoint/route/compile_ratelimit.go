@@ -194,7 +194,7 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// newConditionalRateLimitAction returns a rate limit action that produces the
+// newRateLimitActionWithMatchers returns a rate limit action that produces the
 // descriptor entry key=value for requests that match all the given conditions.
 // If the argument expect, the action's expect_match field, is false, the entry
 // is produced for the requests that do not match instead.

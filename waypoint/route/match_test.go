@@ -118,8 +118,8 @@ func TestFindRouteByPath(t *testing.T) {
 	}
 }
 
-// TestRandomValueIsGeneratedOnce verifies that a request without a random
-// number receives one and keeps it for all routes.
+// TestRequestUsesSameRandomNumberForAllRoutes verifies that a request without a
+// random number receives one and keeps it for all routes.
 func TestRequestUsesSameRandomNumberForAllRoutes(t *testing.T) {
 	cfg := newLargeConfig(t)
 	r := &Request{Head: newRequest("h", "/")}

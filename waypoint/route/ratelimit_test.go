@@ -166,8 +166,8 @@ func (m fakeRouteMetadata) Lookup(source telemetry.MetadataSource, _ string, _ [
 	return structpb.NewStringValue(string(m))
 }
 
-// TestDescriptorEdgeCases verifies rate limit actions for IPv6 clients and for
-// requests that lack an address, a route or metadata.
+// TestRateLimitDescriptorsWithIPv6OrMissingInputs verifies rate limit actions
+// for IPv6 clients and for requests that lack an address, a route or metadata.
 func TestRateLimitDescriptorsWithIPv6OrMissingInputs(t *testing.T) {
 	const ofRoute = `"metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]},"source":"ROUTE_ENTRY"}`
 	from := func(a string) func(*filter.Exchange) {

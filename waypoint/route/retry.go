@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
-// defaultMaxResetDelay is Envoy's default for
+// defaultMaxRateLimitedBackoff is Envoy's default for
 // rate_limited_retry_back_off.max_interval.
 const defaultMaxRateLimitedBackoff = 300 * time.Second
 

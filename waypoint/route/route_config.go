@@ -141,7 +141,7 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	return all
 }
 
-// routeVHostAndGlobalSettings returns the header and per-filter settings of the
+// settingsFromRouteToGlobal returns the header and per-filter settings of the
 // route, its virtual host and its route configuration, in that order.
 func (r *Route) settingsFromRouteToGlobal() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}

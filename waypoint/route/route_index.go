@@ -7,7 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A candidateRouteIndex speeds up route matching for a virtual host with many
+// A routeLookupIndex speeds up route matching for a virtual host with many
 // routes, such as one route for each of thousands of tenants. It finds a few
 // candidate routes for a request, which are then matched in their original
 // order. The result is the same as that of a linear search.
@@ -40,7 +40,7 @@ const (
 	attrQuery
 )
 
-// A requiredRequestValue is a fixed string that a request's path, header or
+// A literalMatchCondition is a fixed string that a request's path, header or
 // query parameter must equal or start with for a route to match.
 type literalMatchCondition struct {
 	kind              requestAttributeKind
@@ -49,10 +49,10 @@ type literalMatchCondition struct {
 	valueOrPrefix     string
 }
 
-// A routesByRequestAttribute indexes routes by a fixed string that they require
-// in one request attribute, such as the path or a particular header. The key is
-// a case-insensitive hash of the string. A hash collision only causes an extra
-// route to be tried.
+// A singleAttributeRouteIndex indexes routes by a fixed string that they
+// require in one request attribute, such as the path or a particular header.
+// The key is a case-insensitive hash of the string. A hash collision only
+// causes an extra route to be tried.
 type singleAttributeRouteIndex struct {
 	attributeKind           requestAttributeKind
 	matcherForReadingHeader HeaderMatch // reads the header's values
@@ -195,8 +195,8 @@ func (x *routeLookupIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// appendCandidates looks up the request h in p, which indexes routes by a
-// single attribute: the path, one header or one query parameter. It appends
+// appendRoutesThatMayMatch looks up the request h in p, which indexes routes by
+// a single attribute: the path, one header or one query parameter. It appends
 // slices of route indexes to lists and returns the result. These routes may
 // match the request, and the caller must still check all their conditions.
 func (p *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, path string, lists [][]int32) [][]int32 {

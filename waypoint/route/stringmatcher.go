@@ -15,9 +15,9 @@ type stringMatcher struct {
 	authz.Pattern
 	requiredPrefix string // common to all matches, ignoring case
 	isExactMatch   bool   // prefix is the entire value
-	// requiredLiteral is a substring of every value that matches a regular
-	// expression. Hundreds of routes may test the same long header, and a
-	// substring search is about 100 times faster than a regular expression.
+	// substringRequiredByRegexp is a substring of every value that matches a
+	// regular expression. Hundreds of routes may test the same long header, and
+	// a substring search is about 100 times faster than a regular expression.
 	substringRequiredByRegexp string
 }
 

@@ -182,8 +182,8 @@ type pooledUpstreamStream struct {
 	released bool       // another call may be using the stream
 }
 
-// leaseStream picks an endpoint of the cluster c and borrows a stream from its
-// connection pool for the request req.
+// acquireStreamFromCluster picks an endpoint of the cluster c and borrows a
+// stream from its connection pool for the request req.
 func acquireStreamFromCluster(
 	ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head,
 ) (*pooledUpstreamStream, error) {

@@ -19,9 +19,9 @@ import (
 // A Stream is a bidirectional streaming gRPC call. One goroutine may send while
 // another receives. Close ends both directions and must be called last.
 type Stream struct {
-	// MessageLimit restricts each received message. It may be set before the
-	// first Receive. If MessageLimit.Bytes is 0, gRPC's usual limit of 4 MiB
-	// applies.
+	// ReceivedMessageSizeLimit restricts each received message. It may be set
+	// before the first Receive. If ReceivedMessageSizeLimit.Bytes is 0, gRPC's
+	// usual limit of 4 MiB applies.
 	ReceivedMessageSizeLimit ResponseBodyLimit
 
 	pooledStream     *pooledUpstreamStream

@@ -113,7 +113,7 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	return compiled.UnknownProtocol, true
 }
 
-// isHTTPVersionOtherThan11 reports whether w is an HTTP version other than
+// isNonHTTP11VersionString reports whether w is an HTTP version other than
 // HTTP/1.1.
 func isNonHTTP11VersionString(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))

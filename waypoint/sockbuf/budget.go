@@ -61,7 +61,7 @@ func (b *Budget) TotalBytes() int64 {
 	return b.totalSocketBufferBytes
 }
 
-// A ReceiveOrSend selects the receive buffer or the send buffer of a socket.
+// A BufferDirection selects the receive buffer or the send buffer of a socket.
 type BufferDirection uint8
 
 // The directions of a socket buffer.
@@ -76,7 +76,7 @@ type Buffer struct {
 	budget *Budget
 	kernel socketBufferControl
 
-	// Only the goroutine that calls CountBytesAndMaybeResize uses these fields.
+	// Only the goroutine that calls RecordBytesTransferred uses these fields.
 	bytesUntilNextResizeCheck int
 	autotuneOff               bool
 
@@ -85,9 +85,9 @@ type Buffer struct {
 	closed        bool
 }
 
-// kernelBuffer reads and changes the settings of a socket buffer in the kernel.
-// Its methods return zero values on errors, for example if the socket is
-// closed.
+// socketBufferControl reads and changes the settings of a socket buffer in the
+// kernel. Its methods return zero values on errors, for example if the socket
+// is closed.
 type socketBufferControl interface {
 	size() int64
 	segmentSize() int64
@@ -109,9 +109,9 @@ func (b *Budget) Track(socket syscall.RawConn, d BufferDirection) *Buffer {
 	return &Buffer{budget: b, kernel: kernel, bytesUntilNextResizeCheck: bytesBeforeFirstSizeCheck}
 }
 
-// CountBytesAndMaybeResize records that n bytes were read from or written to
-// the socket, and periodically adjusts the buffer's size to the budget. Calls
-// for one Buffer must not overlap.
+// RecordBytesTransferred records that n bytes were read from or written to the
+// socket, and periodically adjusts the buffer's size to the budget. Calls for
+// one Buffer must not overlap.
 func (f *Buffer) RecordBytesTransferred(n int) {
 	if f == nil {
 		return
@@ -141,10 +141,10 @@ func (f *Buffer) resizeToFitMemoryBudget() {
 		maxBytesBetweenSizeChecks))
 }
 
-// accountBufferSize records that the kernel socket buffer f now has the given
-// size, and returns the size that f is allowed to have. If all buffers together
-// are near the memory limit, scarce is true, and the caller must resize f to
-// the allowed size. That size is never less than floor.
+// recordSizeAndGetLimit records that the kernel socket buffer f now has the
+// given size, and returns the size that f is allowed to have. If all buffers
+// together are near the memory limit, scarce is true, and the caller must
+// resize f to the allowed size. That size is never less than floor.
 func (b *Budget) recordSizeAndGetLimit(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

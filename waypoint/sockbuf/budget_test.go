@@ -72,10 +72,10 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 	}
 }
 
-// TestIdleSocketsDoNotSlowNewOnes verifies that a new socket's kernel buffer is
-// not restricted because of many idle sockets with large buffer sizes. Their
-// buffers are empty and use no memory, so they must not count against the
-// memory limit.
+// TestIdleSocketBuffersDoNotCountAgainstLimit verifies that a new socket's
+// kernel buffer is not restricted because of many idle sockets with large
+// buffer sizes. Their buffers are empty and use no memory, so they must not
+// count against the memory limit.
 func TestIdleSocketBuffersDoNotCountAgainstLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBudget()

@@ -7,13 +7,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// EnableHelloInspection makes the session inspect the client's TLS ClientHello
-// while forwarding it. The timeout starts at the first byte of the ClientHello,
-// and 0 means no limit. A ClientHello that is incomplete when the timeout
-// expires counts as unreadable.
+// EnableTLSClientHelloInspection makes the session inspect the client's TLS
+// ClientHello while forwarding it. The timeout starts at the first byte of the
+// ClientHello, and 0 means no limit. A ClientHello that is incomplete when the
+// timeout expires counts as unreadable.
 //
-// EnableHelloInspection must be called before Serve, which then requires a
-// non-nil [sniff.Inspector].
+// EnableTLSClientHelloInspection must be called before Serve, which then
+// requires a non-nil [sniff.Inspector].
 func (s *Session) EnableTLSClientHelloInspection(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = clientHelloTimeoutIfDisabled

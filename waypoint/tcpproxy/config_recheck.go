@@ -10,7 +10,7 @@ import (
 // configuration selects for a proxied TCP connection. The connection uses it to
 // check whether it may stay open after a configuration push.
 type FilterChainResolver interface {
-	// ChainAndRecheckResult returns the session's chain in the active
+	// RecheckFilterChain returns the session's chain in the active
 	// configuration, or nil if there is none, and the recheck result for the
 	// session's tunnel. It does not block.
 	RecheckFilterChain() (*compiled.Chain, recheck.Decision)

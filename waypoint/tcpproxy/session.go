@@ -63,7 +63,7 @@ type SharedSessionState struct {
 	TrafficHistory *history.Recorder
 	// FailureLog receives the sessions that fail. It may be nil.
 	FailureLog *diagnosis.Log
-	// Tap streams finished sessions to live watchers. It may be nil.
+	// LiveTrafficTap streams finished sessions to live watchers. It may be nil.
 	LiveTrafficTap *tap.Tap
 	// DrainTime is how long a session may continue after a push has changed one
 	// of its guards. If it is zero, Istio's default of 45 seconds applies.
@@ -94,8 +94,8 @@ type Session struct {
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
 	recheckMu sync.Mutex
-	// chainThatAllowedSession is the chain whose filters allowed the session.
-	// It is nil until they have.
+	// filterChainAtAdmission is the chain whose filters allowed the session. It
+	// is nil until they have.
 	filterChainAtAdmission  *compiled.Chain
 	lastCheckedFilterChain  *compiled.Chain // the chain that result applies to
 	decisionAfterConfigPush recheck.Decision

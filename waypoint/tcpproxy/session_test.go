@@ -119,8 +119,9 @@ func (w *echoServerFixture) newEnv() *SharedSessionState {
 	}
 }
 
-// TestSessionEndAndLog verifies each way in which a session can end, and the
-// resulting log record. The client sends four bytes and reads their echo.
+// TestAccessLogRecordsHowSessionEnded verifies each way in which a session can
+// end, and the resulting log record. The client sends four bytes and reads
+// their echo.
 func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 	checkEcho := func(t *testing.T, client *pipeConn) {
 		t.Helper()
@@ -307,7 +308,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}
 }
 
-// A deferredCheckFilter is a network filter that, like ext_authz, makes each
+// A fakeExtAuthzFilter is a network filter that, like ext_authz, makes each
 // connection wait for the decision of an external service.
 type fakeExtAuthzFilter struct {
 	name      string

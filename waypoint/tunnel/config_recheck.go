@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
 
-// ApplyConfigToOpenTraffic checks all open TCP sessions, in-flight requests and
-// HBONE connections against the active configuration. It drains or closes those
-// that the configuration no longer allows. It does not run filters again or
-// call external services.
+// EnforceConfigOnOpenConnections checks all open TCP sessions, in-flight
+// requests and HBONE connections against the active configuration. It drains or
+// closes those that the configuration no longer allows. It does not run filters
+// again or call external services.
 func (s *Server) EnforceConfigOnOpenConnections() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
@@ -28,7 +28,7 @@ func (s *Server) EnforceConfigOnOpenConnections() {
 	}
 }
 
-// A resolvedTunnelConfig describes how one version of the configuration applies
+// A tunnelConfigSnapshot describes how one version of the configuration applies
 // to an open tunnel: which filter chains serve it, and whether it must be
 // drained or closed. It is immutable.
 type tunnelConfigSnapshot struct {
@@ -36,23 +36,23 @@ type tunnelConfigSnapshot struct {
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
-	// inFlightTrafficDecision applies to everything that is in flight in the
+	// decisionForActiveRequests applies to everything that is in flight in the
 	// tunnel.
 	decisionForActiveRequests recheck.Decision
 
 	// The following fields concern new HTTP requests in the tunnel.
 
-	// closedToNewRequests is true if the tunnel accepts no more requests.
+	// shouldRejectNewRequests is true if the tunnel accepts no more requests.
 	shouldRejectNewRequests bool
-	// mustRerunNetworkFilters is true if the tunnel must first pass a network
+	// haveNetworkFiltersChanged is true if the tunnel must first pass a network
 	// filter that was added or changed.
 	haveNetworkFiltersChanged bool
-	// stopAcceptingRequestsAt, if not nil, is when the tunnel stops accepting
+	// rejectNewRequestsAfter, if not nil, is when the tunnel stops accepting
 	// requests because a guard for CONNECT requests was added or changed.
 	rejectNewRequestsAfter *time.Time
 }
 
-// Current implements [exchange.FilterChainResolver] and
+// RecheckFilterChain implements [exchange.FilterChainResolver] and
 // [tcpproxy.FilterChainResolver].
 func (c *tunneledConn) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	v := c.resolveActiveConfig()
@@ -131,11 +131,10 @@ func (c *tunneledConn) decideDrainOrCloseLocked(v *tunnelConfigSnapshot) {
 	}
 }
 
-// checksNetworkFiltersAfterPush reports whether c is responsible for checking
-// the destination's network filters again after a configuration push. It
-// returns true for a tunnel that carries HTTP to a valid HTTP filter chain in
-// v. A tunnel that carries plain TCP leaves that check to its
-// [tcpproxy.Session].
+// shouldRecheckNetworkFilters reports whether c is responsible for checking the
+// destination's network filters again after a configuration push. It returns
+// true for a tunnel that carries HTTP to a valid HTTP filter chain in v. A
+// tunnel that carries plain TCP leaves that check to its [tcpproxy.Session].
 func (c *tunneledConn) shouldRecheckNetworkFilters(v *tunnelConfigSnapshot) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
@@ -190,7 +189,7 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigSnapshot {
 	}
 }
 
-// runNetworkFiltersOnConnCopy runs the network filters of chain for an open
+// reauthorizeWithNetworkFilters runs the network filters of chain for an open
 // connection, and reports whether they allow it. The filters run on a copy of
 // conn, and that copy is returned.
 //
@@ -226,8 +225,8 @@ func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	return p.lastNonRBACFilterChangeTime.Add(p.server.DrainTime)
 }
 
-// drainUntrustedClients drains the HBONE connections whose handshake would fail
-// under the listener's current TLS settings.
+// drainConnsFailingNewTLSConfig drains the HBONE connections whose handshake
+// would fail under the listener's current TLS settings.
 func (p *listeningSocket) drainConnsFailingNewTLSConfig() {
 	l := p.currentListener()
 	if l == nil || l.TLS == nil {

@@ -147,7 +147,7 @@ func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	return nil
 }
 
-// Current implements [exchange.FilterChainResolver].
+// RecheckFilterChain implements [exchange.FilterChainResolver].
 func (p *listeningSocket) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
 	return p.ChainForNewRequest(), recheck.Decision{}
 }

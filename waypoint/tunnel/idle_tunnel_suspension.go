@@ -17,9 +17,9 @@ func (c *tunneledConn) awaitDataOrSuspend() bool {
 	return ok && waits.WaitReadableOrReleaseGoroutine(c)
 }
 
-// Suspend implements [h2.GoroutineReleasingHandler]. It is called before an
-// idle tunnel releases its goroutine, and returns the function that continues
-// to serve the tunnel.
+// Suspend implements [h2.SuspendableStreamHandler]. It is called before an idle
+// tunnel releases its goroutine, and returns the function that continues to
+// serve the tunnel.
 func (c *tunneledConn) Suspend() (resume func()) {
 	return func() { c.server.serveWithHTTPCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

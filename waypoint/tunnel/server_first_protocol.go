@@ -24,8 +24,8 @@ import (
 // send nothing.
 type serverFirstProtocolDetector struct {
 	mu sync.Mutex
-	// lastProbeTimeByFilterChain maps a filter chain name to the time of its
-	// last probe. A time in the future marks a server-first service.
+	// lastProbedAtByChainName maps a filter chain name to the time of its last
+	// probe. A time in the future marks a server-first service.
 	lastProbedAtByChainName map[string]time.Time
 }
 

@@ -2,7 +2,7 @@
 // opens an HBONE connection, and sends one CONNECT request on it for each
 // connection that the client makes.
 //
-//	listener_ports.go        binds one socket for each address of a listener
+//	listening_sockets.go        binds one socket for each address of a listener
 //	hbone_connections.go       handles TLS and the client's identity, and serves each
 //	                CONNECT as an ordinary HTTP exchange
 //	tunnel_serving.go       selects the service, protocol and filter chain of a tunnel,
@@ -46,7 +46,7 @@ import (
 // Options holds the dependencies and settings of a [Server].
 type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
-	// HTTPEnv serves all HTTP requests, including CONNECT. New sets its
+	// HTTPProxy serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
 	HTTPProxy       *exchange.HTTPProxy
 	TCPProxyEnv     *tcpproxy.SharedSessionState
@@ -184,11 +184,11 @@ type tunneledConn struct {
 
 	carriesHTTP bool // set before the first view is computed
 
-	// admitting is held while changed network filters see the tunnel, which may
-	// involve calling a service. It is taken before mu.
+	// networkFiltersMu is held while changed network filters see the tunnel,
+	// which may involve calling a service. It is taken before mu.
 	networkFiltersMu sync.Mutex
 	// mu is held while a view is computed. It guards admission and
-	// networkFiltersThatAllowedConn.
+	// networkFiltersAtAdmission.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
 	networkFiltersAtAdmission *recheck.AccessControlFilterList
@@ -314,7 +314,7 @@ type resetNotifier interface {
 	OnReset(f func(*message.ResetError))
 }
 
-// nopResetNotifier is a reset notifier that never fires. It is passed to
+// noopStreamResetNotifier is a reset notifier that never fires. It is passed to
 // network filters that run again on a connection that is already serving HTTP
 // requests. The real connection cannot be passed, because its only OnReset
 // callback is in use by the HTTP codec.

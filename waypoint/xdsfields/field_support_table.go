@@ -62,8 +62,8 @@ type FieldSupportRule struct {
 	Path         string
 	SupportLevel SupportLevel
 	Reason       string
-	// CompilerHandlesFailClosed is true if the code that compiles the field
-	// fails closed for it, possibly for less than the whole chain.
+	// IsFailClosedByCompiler is true if the code that compiles the field fails
+	// closed for it, possibly for less than the whole chain.
 	IsFailClosedByCompiler bool
 	// AppliesToNestedFields is true if the code that supports the field also
 	// handles all fields nested in it, so that they have no rules.
@@ -80,7 +80,7 @@ type FieldSupportTable struct {
 	// ExtensionTypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
 	ExtensionTypeRules map[string]*FieldSupportRule
-	// ListedProtoMessageNames holds the names of the messages that have a
+	// KnownProtoMessageTypes holds the names of the messages that have a
 	// section in fields.txt.
 	KnownProtoMessageTypes map[string]bool
 	// failClosedMessageNamePrefixes lists the prefixes of message names whose
@@ -227,7 +227,7 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 	return nil
 }
 
-// DefaultRuleForUnlistedField returns how to handle an xDS field that is not in
+// RuleForUnknownField returns how to handle an xDS field that is not in
 // fields.txt, the table of supported fields. The argument message is the
 // protobuf type that contains the field, and path is the field's full name. If
 // that type is security sensitive, the rule is to fail closed. Otherwise the

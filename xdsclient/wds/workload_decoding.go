@@ -175,8 +175,8 @@ func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, byt
 	return nil
 }
 
-// A batchStringAllocator collects the string fields of a workload so that they
-// can share one allocation. A mesh has many thousands of workloads with a dozen
+// A stringPacker collects the string fields of a workload so that they can
+// share one allocation. A mesh has many thousands of workloads with a dozen
 // strings each, and most of those strings are shorter than the overhead of an
 // allocation.
 type stringPacker struct {

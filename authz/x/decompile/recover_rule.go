@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A recoveredRuleCondition is one condition decoded from an Envoy RBAC policy,
+// A decompiledCondition is one condition decoded from an Envoy RBAC policy,
 // such as "the path is /a or /b". If negated is set, the request must match
 // none of the values.
 //
@@ -253,10 +253,10 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// assignConstraintsToFields determines which AuthorizationPolicy field produced
-// each of the decoded RBAC constraints in items. It relies on istiod always
-// emitting fields in the order of fieldKeys, and returns false if items is not
-// in that order.
+// mapRBACConditionsToPolicyFields determines which AuthorizationPolicy field
+// produced each of the decoded RBAC constraints in items. It relies on istiod
+// always emitting fields in the order of fieldKeys, and returns false if items
+// is not in that order.
 //
 // The result is keyed by the elements of fieldKeys. The key of a negated field,
 // such as notPaths, has the prefix "not ".

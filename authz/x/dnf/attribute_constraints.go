@@ -73,14 +73,14 @@ type policyFieldWithNotForm struct {
 	testedAttribute   AttributeKind
 }
 
-// ConstraintsOfRuleSource returns the constraints of the rule source s. The
+// ExtractSourceConstraints returns the constraints of the rule source s. The
 // argument fieldPath is the path of s in the policy.
 func ExtractSourceConstraints(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
 
-// OperationConstraints returns the constraints of the rule operation o. The
-// argument fieldPath is the path of o in the policy.
+// ExtractOperationConstraints returns the constraints of the rule operation o.
+// The argument fieldPath is the path of o in the policy.
 func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation) []AttributeConstraint {
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }

@@ -97,8 +97,8 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 	return out
 }
 
-// listIndexesOrSentinelIfEmpty returns the indexes of a list of length n, or
-// the single index -1 if the list is empty.
+// allIndexesOrMinusOne returns the indexes of a list of length n, or the single
+// index -1 if the list is empty.
 func allIndexesOrMinusOne(n int) []int {
 	if n == 0 {
 		return []int{-1}

@@ -59,9 +59,9 @@ func ExtractToken(q *query.Query, rules []JWTRuleSettings) (string, error) {
 	return "", nil
 }
 
-// FindUnusedTokenHeader returns the name of the first header of q that appears
-// to contain a JWT, or "" if there is none. It is used to detect a token in a
-// header that no rule reads.
+// FindHeaderThatLooksLikeJWT returns the name of the first header of q that
+// appears to contain a JWT, or "" if there is none. It is used to detect a
+// token in a header that no rule reads.
 func FindHeaderThatLooksLikeJWT(q *query.Query) string {
 	for _, h := range q.Headers {
 		words := strings.Fields(h.Value)

@@ -16,14 +16,14 @@ import (
 // and suffixes, and a search for a range looks up only wider ranges. The index
 // records which key lengths exist, so that other lengths are skipped.
 type wildcardAndCIDRIndex struct {
-	// patternLengthsInUse holds each key that was added, with its literal field
-	// cleared so that only the length remains.
+	// lengthsOfIndexedPatterns holds each key that was added, with its literal
+	// field cleared so that only the length remains.
 	lengthsOfIndexedPatterns map[policyValueIndexKey]bool
 }
 
 type policyValueIndexKey struct {
 	requestAttribute dnf.RequestAttribute
-	// matchTypeSymbol is '=' for an exact string, '<' for a prefix, '>' for a
+	// matchKindChar is '=' for an exact string, '<' for a prefix, '>' for a
 	// suffix and '/' for an address range.
 	matchKindChar     byte
 	literalPartLength int

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A shadowingRuleIndex finds the policy rules that may make a given rule
+// A broaderRuleFinder finds the policy rules that may make a given rule
 // redundant. Rule A makes rule B redundant if A matches every request that B
 // matches. With the index, each of thousands of rules is compared with only a
 // few others.
@@ -72,8 +72,8 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 	return c
 }
 
-// lookupKeysPerRuleField returns the possible lookup keys for a policy rule.
-// The result has one list for each field of the rule, such as paths or
+// computeKeysForEachRuleField returns the possible lookup keys for a policy
+// rule. The result has one list for each field of the rule, such as paths or
 // principals, with one key per value. A field is omitted if
 // lookupKeyForPolicyValue cannot compute a key for one of its values.
 func (c *broaderRuleFinder) computeKeysForEachRuleField(a *dnf.ExpandedRule) [][]policyValueIndexKey {

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// TestIndexFindsAllBroaderRules verifies that shadowingRuleIndex misses no rule
-// that makes another rule redundant. It generates random rules and compares all
-// pairs. Whenever rule A matches every request that rule B matches, a search
-// for B must return A.
+// TestIndexFindsEveryRuleThatMakesAnotherRedundant verifies that
+// broaderRuleFinder misses no rule that makes another rule redundant. It
+// generates random rules and compares all pairs. Whenever rule A matches every
+// request that rule B matches, a search for B must return A.
 func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {

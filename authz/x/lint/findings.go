@@ -104,7 +104,7 @@ func EscapeControlChars(text string) string {
 type Options struct {
 	// DisabledRules lists the IDs of lint rules to skip.
 	DisabledRules []string
-	// DirectoriesAreIndependent indicates that the set is one variant of an
+	// DirsAreDeployedSeparately indicates that the set is one variant of an
 	// input that has several, such as a repository of examples. Policies in
 	// different directories are then not assumed to be applied together.
 	DirsAreDeployedSeparately bool

@@ -166,8 +166,8 @@ func (l *linter) checkHost(x lintedPolicyValue) {
 	}
 }
 
-// checkFieldValuesTogether runs the lint checks that inspect all values of the
-// policy field t together, as opposed to one value at a time.
+// checkWholeValueListOfField runs the lint checks that inspect all values of
+// the policy field t together, as opposed to one value at a time.
 func (l *linter) checkWholeValueListOfField(p *lintedPolicy, t dnf.AttributeConstraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
@@ -252,8 +252,8 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 		p, field, with...)
 }
 
-// An equivalentPathSpelling is another spelling of a path that some servers
-// treat as the same path.
+// An equivalentURLPath is another spelling of a path that some servers treat as
+// the same path.
 type equivalentURLPath struct{ path, description string }
 
 // equivalentPathSpellings returns variants of the path p that a server may

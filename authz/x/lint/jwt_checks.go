@@ -131,13 +131,13 @@ func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication)
 	return true
 }
 
-// isTokenConstraint reports whether t restricts an attribute that only requests
-// with a JWT have.
+// constraintTestsJWT reports whether t restricts an attribute that only
+// requests with a JWT have.
 func constraintTestsJWT(t dnf.AttributeConstraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
-// matchJWTPoliciesToRequestAuthn links each AuthorizationPolicy that tests JWT
+// pairAuthzWithAuthnPolicies links each AuthorizationPolicy that tests JWT
 // attributes to the RequestAuthentications for the same target. It returns two
 // sets:
 //   - policies holds the linked AuthorizationPolicies, whose tokens are

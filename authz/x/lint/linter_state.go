@@ -22,13 +22,13 @@ type linter struct {
 	severityByRule    map[string]Severity // enabled rules, by ID
 	pathNormalization pathnorm.Options
 	findings          []Finding
-	// sourceObjectPerFinding holds the object of each finding, so that line
+	// manifestOfEachFinding holds the object of each finding, so that line
 	// numbers can be looked up at the end.
 	manifestOfEachFinding   []fieldSourceLocator
 	policyGroups            map[policyGroupingKey]*sameScopePolicyGroup
 	isGatewayServiceAccount map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
 	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
-	// requestSampleCache caches request samples by their size limit and the
+	// generatedRequestCache caches request samples by their size limit and the
 	// indexes of their policies. An entry is nil if no sample can be generated
 	// for the policies.
 	generatedRequestCache       map[string]*ruleRedundancyTester
@@ -40,7 +40,7 @@ type linter struct {
 	constraintCacheKey        *lintedPolicy
 	cachedConstraints         []dnf.AttributeConstraint
 	isVerifyingSuggestedFix   bool // suppresses further proposed edits
-	dirsAreDeployedSeparately bool // from Options.DirectoriesAreIndependent
+	dirsAreDeployedSeparately bool // from Options.DirsAreDeployedSeparately
 }
 
 // A lintedPolicy is an AuthorizationPolicy together with the facts that the
@@ -54,8 +54,8 @@ type lintedPolicy struct {
 	hasErrorFinding        bool // an Error finding was reported
 	dryRun                 bool
 	keyForGroupingByAction string
-	// guaranteedAttachmentTargets lists the targets that the policy is certain
-	// to apply to, regardless of the rest of the mesh.
+	// targetsItAlwaysAppliesTo lists the targets that the policy is certain to
+	// apply to, regardless of the rest of the mesh.
 	targetsItAlwaysAppliesTo []manifest.Target
 }
 
@@ -127,8 +127,8 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 	return true
 }
 
-// An objectWithFieldPositions is an input object that can return the file
-// position of its fields.
+// A fieldSourceLocator is an input object that can return the file position of
+// its fields.
 type fieldSourceLocator interface {
 	LocationToEdit(field string) manifest.SourceLocation
 }
@@ -172,8 +172,8 @@ func (p *lintedPolicy) isAllow() bool { return p.action() == securityv1beta1.Aut
 
 func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
 
-// describeNeverMatchEffect returns the part of a lint message that states the
-// consequence for requests if a rule of the policy p never matches.
+// describeEffectOfUnmatchableRule returns the part of a lint message that
+// states the consequence for requests if a rule of the policy p never matches.
 func (p *lintedPolicy) describeEffectOfUnmatchableRule() string {
 	if p.isAllow() {
 		return "so it allows nothing"

@@ -136,7 +136,7 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 	return true
 }
 
-// reportUnknownEnforcingProxies adds one lint finding that covers all the given
+// warnIfEnforcingProxyIsUnknown adds one lint finding that covers all the given
 // policies. For these policies, the manifests do not show which proxy enforces
 // them. A separate finding for each would flood the output for a directory of
 // sidecar policies.
@@ -312,7 +312,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
-// policyMayLandInTargetNamespace reports whether a policy or its target o omits
+// policyOrTargetOmitsNamespace reports whether a policy or its target o omits
 // metadata.namespace. If so, the two may be in the same namespace once applied,
 // because kubectl then supplies the namespace. The arguments kind and policy
 // are the policy's kind and name.
@@ -400,8 +400,8 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 	return out
 }
 
-// checkHTTPOnTCPPort reports a rule of p that uses HTTP attributes and also
-// applies to a non-HTTP port of s.
+// checkForHTTPRulesOnTCPPorts reports a rule of p that uses HTTP attributes and
+// also applies to a non-HTTP port of s.
 func (l *linter) checkForHTTPRulesOnTCPPorts(p *lintedPolicy, s *istio.Service) {
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
@@ -595,7 +595,7 @@ func (l *linter) checkProviderConflicts() {
 	}
 }
 
-// checkClusterLocalUsedOnZtunnel reports cluster.local principals in a policy
+// checkTrustDomainInZtunnelPolicy reports cluster.local principals in a policy
 // that only ztunnel enforces, if the mesh has a different trust domain. Envoy
 // receives such principals expanded to all of the mesh's trust domains, but
 // ztunnel receives them as written.

@@ -30,7 +30,7 @@ func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 	return -1
 }
 
-// excludesSomeRequests reports whether the policy field t is a real
+// isRestrictiveConstraint reports whether the policy field t is a real
 // restriction. It returns false if every HTTP request satisfies the field, as
 // with methods: ["*"] or paths: ["/*"].
 func isRestrictiveConstraint(t dnf.AttributeConstraint) bool {

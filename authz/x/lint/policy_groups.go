@@ -18,14 +18,14 @@ type policyGroupingKey struct {
 	encodedAction string
 }
 
-// policiesWithSameOrWiderScope finds the policies that may apply to every proxy
-// that p applies to. They are grouped by the object or pods that they are
+// findPoliciesWithSameOrWiderScope finds the policies that may apply to every
+// proxy that p applies to. They are grouped by the object or pods that they are
 // attached to, and may include p itself. The result can also contain policies
 // that cover only some of those proxies; use targetsAreSubsetOf to remove them.
 //
 // The search is limited to one kind of policy, such as enforced DENY policies.
 // The argument actionKey selects the action, dry-run flag and provider, and
-// must be a result of encodeActionDryRunAndProvider.
+// must be a result of buildKeyForGroupingByAction.
 func (l *linter) findPoliciesWithSameOrWiderScope(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
 	if len(p.targetsItAlwaysAppliesTo) == 0 {
 		return nil
@@ -65,15 +65,15 @@ func (p *lintedPolicy) targetsAreSubsetOf(o *lintedPolicy) bool {
 	return len(p.targetsItAlwaysAppliesTo) > 0
 }
 
-// encodeActionDryRunAndProvider returns a key made of p's action, dry-run flag
+// buildKeyForGroupingByAction returns a key made of p's action, dry-run flag
 // and provider. A policy can make another one redundant only if their keys are
 // equal.
 func buildKeyForGroupingByAction(p *lintedPolicy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// nonDryRunDenyActionKey is the key for looking up enforced DENY policies,
-// which take precedence over ALLOW policies. It has the format of
-// encodeActionDryRunAndProvider: the action, the dry-run flag, and the
-// provider, which is empty.
+// groupKeyOfEnforcedDenyPolicies is the key for looking up enforced DENY
+// policies, which take precedence over ALLOW policies. It has the format of
+// buildKeyForGroupingByAction: the action, the dry-run flag, and the provider,
+// which is empty.
 const groupKeyOfEnforcedDenyPolicies = "DENY false "

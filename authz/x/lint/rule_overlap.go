@@ -127,7 +127,7 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 	return a.Policy().Namespace
 }
 
-// valueNeverMatchesNotValue reports whether one rule's exclusion n certainly
+// valueIsDisjointFromExclusion reports whether one rule's exclusion n certainly
 // has no effect on another rule's value v. For example, notPaths: ["/admin"]
 // excludes no request that matches paths: ["/api"].
 //
@@ -190,10 +190,10 @@ func canonicalFieldName(t *dnf.AttributeConstraint) string {
 	return t.FieldOrConditionName
 }
 
-// fieldValuesAreComparableAsText reports whether the values of the policy
-// fields t and o can be compared as strings. For example, two paths fields can
-// be compared, but principals and namespaces cannot. The arguments a and b are
-// the rules that contain t and o.
+// canCompareFieldsAsStrings reports whether the values of the policy fields t
+// and o can be compared as strings. For example, two paths fields can be
+// compared, but principals and namespaces cannot. The arguments a and b are the
+// rules that contain t and o.
 func canCompareFieldsAsStrings(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -216,10 +216,10 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// requestsForExactValue returns example requests that match the value v of the
-// policy field t. For example, it returns a POST request if t is methods and v
-// is "POST". A principal yields one request for each trust domain of the mesh,
-// because it matches all of them.
+// buildRequestsMatchingValue returns example requests that match the value v of
+// the policy field t. For example, it returns a POST request if t is methods
+// and v is "POST". A principal yields one request for each trust domain of the
+// mesh, because it matches all of them.
 //
 // The result is nil if v contains a wildcard, or if the matching values cannot
 // be listed for another reason. For example, a path matches with any query
@@ -302,7 +302,7 @@ func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeCon
 // the value y matches. For example, "/api/*" subsumes "/api/v1".
 //
 // The arguments t and o are the fields that contain x and y. The fields must
-// use the same value format, as checked by fieldValuesAreComparableAsText.
+// use the same value format, as checked by canCompareFieldsAsStrings.
 func (pr policyRuleComparer) valueSubsumes(
 	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
 ) bool {
@@ -317,7 +317,7 @@ func (pr policyRuleComparer) valueSubsumes(
 // x and y. For example, "/api/*" and "/admin" are disjoint.
 //
 // The arguments t and o are the fields that contain x and y. The fields must
-// use the same value format, as checked by fieldValuesAreComparableAsText.
+// use the same value format, as checked by canCompareFieldsAsStrings.
 func (pr policyRuleComparer) valuesDisjoint(
 	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
 ) bool {

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// checkRuleStructure runs the lint checks that concern the layout of each
+// checkYAMLLayoutOfRules runs the lint checks that concern the layout of each
 // policy's rules, as opposed to individual values. One example is a rule that
 // an extra YAML dash has split in two.
 func (l *linter) checkYAMLLayoutOfRules() {
@@ -52,7 +52,7 @@ func (l *linter) checkAction(p *lintedPolicy) {
 	}
 }
 
-// policyNameSuggestsDeny reports whether the policy's name, such as
+// isNamedLikeDenyPolicy reports whether the policy's name, such as
 // "deny-admin", suggests that its rules describe requests to deny. It returns
 // false for names such as "deny-all-but-web" and "deny-unauthenticated". The
 // rules of such policies describe the exceptions, which are allowed.
@@ -164,7 +164,7 @@ func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 		"checking the conditions of the other rule"
 }
 
-// whichOfFromToWhenAreSet returns which of "from", "to" and "when" r has,
+// listSectionsPresentInRule returns which of "from", "to" and "when" r has,
 // separated by spaces.
 func listSectionsPresentInRule(r *securityv1beta1.Rule) string {
 	var out []string
@@ -180,8 +180,8 @@ func listSectionsPresentInRule(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// checkAllowRuleOnlyExcludes reports rule i of the ALLOW policy p if the rule
-// can match through negative fields only, such as notPaths, without any
+// warnIfAllowRuleIsOnlyNegations reports rule i of the ALLOW policy p if the
+// rule can match through negative fields only, such as notPaths, without any
 // positive field.
 func (l *linter) warnIfAllowRuleIsOnlyNegations(p *lintedPolicy, i int) {
 	if !p.isAllow() {
@@ -217,10 +217,10 @@ func (l *linter) warnIfAllowRuleIsOnlyNegations(p *lintedPolicy, i int) {
 	}
 }
 
-// notValuesAppearInPositiveFields reports whether the policy p explicitly
-// matches every value that its field t excludes. For example, it returns true
-// if t is notPaths: ["/admin"] and a rule of p has paths: ["/admin"]. The
-// author has then considered both cases.
+// alsoMatchesExcludedValues reports whether the policy p explicitly matches
+// every value that its field t excludes. For example, it returns true if t is
+// notPaths: ["/admin"] and a rule of p has paths: ["/admin"]. The author has
+// then considered both cases.
 func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.AttributeConstraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
@@ -363,7 +363,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 }
 
-// checkFromAndToInSeparatePolicies reports two ALLOW policies for the same
+// warnIfSourceAndOperationAreSplit reports two ALLOW policies for the same
 // target if one restricts only the clients and the other only the operations.
 // ALLOW policies are combined with "or", so a request needs to satisfy only one
 // of the two restrictions.
@@ -402,8 +402,8 @@ func (l *linter) warnIfSourceAndOperationAreSplit() {
 	}
 }
 
-// fromOnlyOrToOnly returns "from" or "to" if every rule of p has only that
-// section. Otherwise it returns "".
+// soleSectionUsedByRules returns "from" or "to" if every rule of p has only
+// that section. Otherwise it returns "".
 func (p *lintedPolicy) soleSectionUsedByRules() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {

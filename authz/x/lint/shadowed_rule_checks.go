@@ -124,11 +124,11 @@ func (l *linter) checkShadowedRule(
 	return true
 }
 
-// ifBothAppliedMessagePrefix starts the message of a finding about two policies
+// twoPolicyFindingPrefix starts the message of a finding about two policies
 // that are not necessarily applied together.
 const twoPolicyFindingPrefix = "If both policies are applied: "
 
-// areInDifferentExampleManifests reports whether the policies p and o are from
+// policiesAreDeployedSeparately reports whether the policies p and o are from
 // different examples in a repository of sample manifests. Such policies are not
 // necessarily applied to the same cluster.
 func (l *linter) policiesAreDeployedSeparately(p, o *lintedPolicy) bool {
@@ -187,11 +187,11 @@ const (
 	maxCachedRequestSamples = 24
 )
 
-// A sampleRequestsWithRules holds generated test requests for detecting
-// redundant rules. A rule is needed if some request matches only that rule. The
-// requests are built from the paths, principals and other values in a group of
-// policies for the same target. The sample also holds a compiled matcher for
-// each rule of those policies.
+// A ruleRedundancyTester holds generated test requests for detecting redundant
+// rules. A rule is needed if some request matches only that rule. The requests
+// are built from the paths, principals and other values in a group of policies
+// for the same target. The sample also holds a compiled matcher for each rule
+// of those policies.
 type ruleRedundancyTester struct {
 	generatedRequests  []*authz.Request
 	policyRuleMatchers []ruleMatcher
@@ -203,7 +203,7 @@ type ruleRedundancyTester struct {
 // to.
 //
 // The argument kind selects the policies to search, such as enforced DENY
-// policies. It must be a result of encodeActionDryRunAndProvider.
+// policies. It must be a result of buildKeyForGroupingByAction.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
 	var out []possiblyShadowingRule
 	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, kind) {
@@ -230,8 +230,8 @@ type ruleMatcher struct {
 	ruleIndex int
 }
 
-// checkRuleRedundantBySampling adds a lint finding if a rule of p appears to be
-// redundant when tested with generated requests. That is the case if every
+// warnIfSamplesShowRuleRedundant adds a lint finding if a rule of p appears to
+// be redundant when tested with generated requests. That is the case if every
 // request that matches the rule also matches some other rule. The argument rule
 // is the rule's index in p. Other rules do not count if isRedundant returns
 // true for them.
@@ -266,11 +266,11 @@ func (l *linter) warnIfSamplesShowRuleRedundant(
 	}
 }
 
-// hasRequestUniqueToRule searches the generated requests for one that matches
-// rules[rule] of p and no other rule. It returns true if it finds one, which
-// proves that the rule is needed. Otherwise it returns false and the number of
-// requests that match the rule. Other rules do not count if isRedundant returns
-// true for them.
+// anyRequestMatchesOnlyThisRule searches the generated requests for one that
+// matches rules[rule] of p and no other rule. It returns true if it finds one,
+// which proves that the rule is needed. Otherwise it returns false and the
+// number of requests that match the rule. Other rules do not count if
+// isRedundant returns true for them.
 func (c *ruleRedundancyTester) anyRequestMatchesOnlyThisRule(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
@@ -293,8 +293,8 @@ func (c *ruleRedundancyTester) anyRequestMatchesOnlyThisRule(
 	return false, matched
 }
 
-// ruleIsProvablyNeeded reports whether part of rules[rule] of p overlaps with
-// no other rule, which proves that the rule is needed. A part is one
+// canProveRuleIsNotRedundant reports whether part of rules[rule] of p overlaps
+// with no other rule, which proves that the rule is needed. A part is one
 // combination of a "from" and a "to" entry. The other rules are those of the
 // policies in members, except rules for which isRedundant returns true.
 func (pr policyRuleComparer) canProveRuleIsNotRedundant(
@@ -373,9 +373,9 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 	return out
 }
 
-// sampleRequests generates up to limit test requests from the paths, principals
-// and other values in the policies in members. The result also holds compiled
-// matchers for the rules of those policies.
+// generateRequestsFromPolicies generates up to limit test requests from the
+// paths, principals and other values in the policies in members. The result
+// also holds compiled matchers for the rules of those policies.
 //
 // It returns nil if the policies do not compile, or if the linter has already
 // requested more than maxGeneratedRequestSamples samples.

@@ -113,7 +113,7 @@ func (l *linter) verifyFixesAndAddToFindings() {
 	}
 }
 
-// editFixesFindingAndAddsNone reports whether an edit reduced the number of
+// editStrictlyReducesFindings reports whether an edit reduced the number of
 // findings for the given lint rule without adding findings for any rule. Both
 // maps hold the number of findings per lint rule, one from before the edit and
 // one from after it.
@@ -126,7 +126,7 @@ func editStrictlyReducesFindings(rule string, before, after map[string]int) bool
 	return after[rule] < before[rule]
 }
 
-// lintSinglePolicyAndCountFindings lints a copy of the policy p whose spec is
+// countFindingsForPolicySpec lints a copy of the policy p whose spec is
 // replaced with spec, ignoring all other policies. It returns the number of
 // findings for each lint rule ID. Findings of severity Info are not counted,
 // except for the rule duplicate-value.
@@ -156,11 +156,11 @@ func (l *linter) countFindingsForPolicySpec(
 	return out
 }
 
-// fixChangesOnlyIntendedDecisions reports whether the suggested fix o changes
-// only the decisions that it is meant to change. It evaluates generated
-// requests against the policy specs from before and after the edit. Every
-// request whose decision changes must involve the corrected value. If the edit
-// removes a value or a rule, no decision may change.
+// isFixFreeOfSideEffects reports whether the suggested fix o changes only the
+// decisions that it is meant to change. It evaluates generated requests against
+// the policy specs from before and after the edit. Every request whose decision
+// changes must involve the corrected value. If the edit removes a value or a
+// rule, no decision may change.
 func (l *linter) isFixFreeOfSideEffects(
 	o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy,
 ) bool {
@@ -245,7 +245,7 @@ func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 	return !matters
 }
 
-// oldAndNewValueMatchers compiles the policy value before and after the
+// compileValueBeforeAndAfterFix compiles the policy value before and after the
 // suggested fix o. Each returned matcher reports whether a request matches that
 // version of the value. The result ok is false if the value cannot be found or
 // compiled.
@@ -302,7 +302,8 @@ func parseRuleIndex(field string) (int, bool) {
 	return i, ok && closed && err == nil
 }
 
-// specWithOnlyRule returns a shallow copy of s that contains only rule i.
+// copyPolicyWithSingleRule returns a shallow copy of s that contains only rule
+// i.
 func copyPolicyWithSingleRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
@@ -310,8 +311,8 @@ func copyPolicyWithSingleRule(s *securityv1beta1.AuthorizationPolicy, i int) *se
 	}
 }
 
-// policySpecWithOnlyValueAtPath returns a copy of the policy spec s in which
-// each list along the path field has only the indexed element. For example,
+// prunePolicyToSingleValue returns a copy of the policy spec s in which each
+// list along the path field has only the indexed element. For example,
 // spec.rules[1].to[0].operation.paths[2] keeps only that rule, that "to"
 // element and that path. All "when" conditions of the rule are kept, because
 // all of them must match.

@@ -72,8 +72,8 @@ func TestFixesResolveFindings(t *testing.T) {
 	}
 }
 
-// countFindingsForSameRuleAndObject returns the number of findings with the
-// same rule and object as f.
+// countSimilarFindings returns the number of findings with the same rule and
+// object as f.
 func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {

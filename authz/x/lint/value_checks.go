@@ -59,8 +59,8 @@ func (l *linter) checkValue(t dnf.AttributeConstraint, x lintedPolicyValue) {
 	}
 }
 
-// A policyFieldValue is one value in a policy, together with its field path and
-// the list that contains it.
+// A lintedPolicyValue is one value in a policy, together with its field path
+// and the list that contains it.
 type lintedPolicyValue struct {
 	containingPolicy    *lintedPolicy
 	value               string
@@ -73,8 +73,8 @@ func (x lintedPolicyValue) reportFinding(l *linter, rule, text, hint string) boo
 	return l.reportFinding(x.containingPolicy, rule, x.fieldPath, text, hint)
 }
 
-// reportFindingAndSuggestValues adds a lint finding for the policy value x,
-// with a suggested fix that replaces x with the given values.
+// addFindingWithReplacement adds a lint finding for the policy value x, with a
+// suggested fix that replaces x with the given values.
 func (x lintedPolicyValue) addFindingWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := PolicyEdit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
@@ -82,7 +82,7 @@ func (x lintedPolicyValue) addFindingWithReplacement(l *linter, rule, text strin
 		x.containingPolicy, x.fieldPath, values...)
 }
 
-// describeEffectIfNeverMatched returns the closing phrase of a lint message
+// describeEffectOfUnmatchableValue returns the closing phrase of a lint message
 // about a policy value that can never match, such as "so this value allows
 // nothing". The phrase depends on the policy's action, and on whether the value
 // is in a negated field such as notPaths.

@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A trafficPeerIndex holds the Pod addresses, ServiceEntry hosts and CronJobs
-// from the manifests, which are needed to identify the clients and destinations
-// of observed traffic.
+// A clientAndDestinationIndex holds the Pod addresses, ServiceEntry hosts and
+// CronJobs from the manifests, which are needed to identify the clients and
+// destinations of observed traffic.
 type clientAndDestinationIndex struct {
 	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
 	serviceEntriesByHost map[string][]istio.Object
@@ -26,8 +26,7 @@ type CronJob struct {
 	Schedule string
 }
 
-// recordPodIPsOrCronSchedule records the addresses of a Pod or the schedule of
-// a CronJob.
+// addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
 func (c *clientAndDestinationIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {

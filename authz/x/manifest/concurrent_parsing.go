@@ -8,9 +8,9 @@ import (
 	"runtime"
 )
 
-// An orderedFileParseQueue parses files concurrently on all CPUs and passes
-// them to the reader in input order. For large directories, parsing takes much
-// longer than interpreting the result.
+// A parallelFileParser parses files concurrently on all CPUs and passes them to
+// the reader in input order. For large directories, parsing takes much longer
+// than interpreting the result.
 type parallelFileParser struct {
 	resultReceiver               *manifestReader
 	pendingCallbacksInInputOrder []func(*manifestReader)

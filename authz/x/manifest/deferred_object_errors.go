@@ -25,19 +25,17 @@ type invalidObject struct {
 	objectText []byte
 }
 
-// canSkipCurrentFileIfInvalid reports whether the file being read may be
-// skipped if it is invalid. That is the case if [Options.SkipUnreadableInput]
-// is set and the file was found by walking a directory, rather than named by
-// the caller.
+// maySkipInvalidFile reports whether the file being read may be skipped if it
+// is invalid. That is the case if [Options.SkipUnreadableInput] is set and the
+// file was found by walking a directory, rather than named by the caller.
 func (r *manifestReader) maySkipInvalidFile() bool {
 	return r.currentFileIsFromDirScan && r.options.SkipUnreadableInput
 }
 
-// postponeErrorsOfInvalidObject postpones the errors of an invalid Kubernetes
-// object n, so that an object unrelated to authorization does not make loading
-// fail. The object's errors are r.errors[firstErrorIndex:], and they are moved
-// to r.invalidObjects. They are reported later if a policy depends on the
-// object.
+// deferErrorsForObject postpones the errors of an invalid Kubernetes object n,
+// so that an object unrelated to authorization does not make loading fail. The
+// object's errors are r.errors[firstErrorIndex:], and they are moved to
+// r.invalidObjects. They are reported later if a policy depends on the object.
 //
 // The errors are not postponed if ignoring n could change authorization
 // decisions, for example because n is a policy.
@@ -77,11 +75,11 @@ func omissionMayAffectAuthorization(n *documentNode, firstErr *Error) bool {
 			(n.memberValue("data").memberValue("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
-// reportOrOmitInvalidObjects reports or discards the saved errors of Kubernetes
-// objects that failed to decode. It must be called after all policies have been
-// read. The errors are reported if the object is a waypoint or if a policy
-// depends on it. Other invalid objects are omitted and recorded as skipped
-// input.
+// reportRelevantDeferredErrors reports or discards the saved errors of
+// Kubernetes objects that failed to decode. It must be called after all
+// policies have been read. The errors are reported if the object is a waypoint
+// or if a policy depends on it. Other invalid objects are omitted and recorded
+// as skipped input.
 func (r *manifestReader) reportRelevantDeferredErrors() {
 	if len(r.invalidObjects) == 0 {
 		return

@@ -209,8 +209,8 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// nextSliceIndexForKubeKind returns the position that the next Kubernetes
-// object of the given kind will have in the Set's slice for that kind, such as
+// indexForNextObjectOfKind returns the position that the next Kubernetes object
+// of the given kind will have in the Set's slice for that kind, such as
 // s.Policies.
 func (s *Set) indexForNextObjectOfKind(kind string) int {
 	switch kind {

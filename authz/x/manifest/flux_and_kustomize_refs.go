@@ -15,8 +15,8 @@ import (
 
 const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
-// A fluxDirAndTargetNamespace is a directory that Flux applies, together with
-// its targetNamespace.
+// A dirAppliedByFlux is a directory that Flux applies, together with its
+// targetNamespace.
 type dirAppliedByFlux struct{ dir, namespace string }
 
 // absPath returns path as an absolute path, which is the key under which the
@@ -209,7 +209,7 @@ func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
 	return namespaces
 }
 
-// notePolicyNotInKustomization records a policy file that the kustomization in
+// recordIfNotInKustomization records a policy file that the kustomization in
 // its directory does not list. The file is still read, because it may be
 // applied by other means.
 func (w *inputFileWalker) recordIfNotInKustomization(file string) {

@@ -23,10 +23,10 @@ var (
 	helmValuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
-// policyScopesInHelmTemplate returns the namespace, action and target Services
-// of the policies in an unrendered Helm template, as far as they are literal
-// values. It parses the template with its {{ }} actions removed, and returns
-// nil if that fails.
+// summarizePoliciesInHelmTemplate returns the namespace, action and target
+// Services of the policies in an unrendered Helm template, as far as they are
+// literal values. It parses the template with its {{ }} actions removed, and
+// returns nil if that fails.
 func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []templatedPolicySummary {
 	if yttTemplatePattern.Match(text) {
 		return nil
@@ -122,13 +122,13 @@ func readFileWithinLimit(path string) []byte {
 	return data
 }
 
-// nonIstiodChartPattern matches the names of Istio-related charts that do not
-// install istiod.
+// nonIstiodHelmChartNameRegexp matches the names of Istio-related charts that
+// do not install istiod.
 var nonIstiodHelmChartNameRegexp = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
 // installsIstiod reports whether the named chart installs istiod, so that its
-// meshConfig value configures the mesh. Other charts, including ztunnel's, have
-// a value of the same name.
+// readMeshConfig value configures the mesh. Other charts, including ztunnel's,
+// have a value of the same name.
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
@@ -144,8 +144,8 @@ func chartNameOf(spec *documentNode) string {
 		source.stringField("chart"), source.stringField("path"))
 }
 
-// isNonIstiodChartValues reports whether n, a document with a meshConfig key,
-// holds the values of a chart that does not install istiod.
+// isHelmValuesOfNonIstiodChart reports whether n, a document with a
+// readMeshConfig key, holds the values of a chart that does not install istiod.
 func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
 	mesh := n.memberValue("meshConfig")
 	if mesh == nil || n.memberValue("kind") != nil {
@@ -165,9 +165,9 @@ func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
 // example in extraObjects.
 var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
 
-// skipPoliciesInHelmValues looks for policies in the values that the Helm
-// release o passes to its chart. Such policies are not evaluated, so it adds
-// them to Set.SkippedInputs.
+// markPoliciesInHelmValuesSkipped looks for policies in the values that the
+// Helm release o passes to its chart. Such policies are not evaluated, so it
+// adds them to Set.SkippedInputs.
 func (r *manifestReader) markPoliciesInHelmValuesSkipped(o *kubeObject) {
 	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return

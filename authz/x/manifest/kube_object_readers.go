@@ -19,7 +19,7 @@ type kubeKindReader struct {
 	clusterScoped       bool     // objects have no namespace
 	extraTopLevelFields []string // other than metadata, spec and status
 	readObject          func(r *manifestReader, o *kubeObject)
-	// affectsEnforcement is true if objects of this kind determine where
+	// affectsWherePoliciesApply is true if objects of this kind determine where
 	// policies are enforced, and false if they only describe pods.
 	affectsWherePoliciesApply bool
 }
@@ -179,9 +179,9 @@ func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 	}
 }
 
-// reportPlaceholders reports the unresolved template placeholders in n. A
-// policy with such a placeholder would refer to a namespace or client that does
-// not exist.
+// rejectUnresolvedTemplateVars reports the unresolved template placeholders in
+// n. A policy with such a placeholder would refer to a namespace or client that
+// does not exist.
 func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) {
 	if n.isFreeOfPlaceholders() {
 		return // common case; avoids building paths

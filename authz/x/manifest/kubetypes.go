@@ -1,8 +1,8 @@
 package manifest
 
 // This file defines the parts of the Kubernetes API that the package reads.
-// Fields of type acceptedButUnreadField, and the names listed in an "others"
-// tag, are accepted but not read.
+// Fields of type ignoredInputField, and the names listed in an "others" tag,
+// are accepted but not read.
 
 type kubeObjectWithUndecodedSpec struct {
 	APIVersion string            `json:"apiVersion"`

@@ -16,8 +16,8 @@ import (
 type kustomizeSources struct {
 	objectsByKindAndName map[string][]*parsedDocument // by kind/name
 	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
-	// inlineOrJSONPatchLocations holds the locations of policy patches that are
-	// inline in a kustomization or are lists of JSON patch operations.
+	// locationsOfInlineOrJSONPatches holds the locations of policy patches that
+	// are inline in a kustomization or are lists of JSON patch operations.
 	locationsOfInlineOrJSONPatches []SourceLocation
 	visitedDirs                    map[string]bool
 }
@@ -113,9 +113,9 @@ type kustomizedPolicySources struct {
 	locationsOfInlineOrJSONPatches []SourceLocation
 }
 
-// findProvenance finds the source object from which o was built. It matches by
-// kind and name, allowing for a prefix or suffix that the kustomization added
-// to the name. It returns nil if there is no match.
+// findKustomizeSourceOfObject finds the source object from which o was built.
+// It matches by kind and name, allowing for a prefix or suffix that the
+// kustomization added to the name. It returns nil if there is no match.
 func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedPolicySources {
 	if r.kustomizeSources == nil {
 		return nil

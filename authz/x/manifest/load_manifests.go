@@ -127,7 +127,7 @@ type inputFileWalker struct {
 	fluxKustomizationDirs map[dirAppliedByFlux]bool
 }
 
-// An unreadInputFile is an input file that has been found but not read yet.
+// A pendingManifestFile is an input file that has been found but not read yet.
 // Reading waits until all kustomizations are known, because one of them may
 // list the file as a patch rather than a complete manifest.
 type pendingManifestFile struct {
@@ -337,7 +337,7 @@ type manifestReader struct {
 	readersByKubernetesKind map[string]kubeKindReader
 	loadedManifests         Set
 	errors                  Errors
-	// fileFoundByDirectoryWalk is true if the current file was found in a
+	// currentFileIsFromDirScan is true if the current file was found in a
 	// directory, so it may be unrelated to policies.
 	currentFileIsFromDirScan bool
 	firstDefinitionByObject  map[string]firstDefinitionLocation // by kind, namespace and name

@@ -184,7 +184,7 @@ type multiEnvironmentLoader struct {
 	dirsDefiningSameObjects map[[2]string]bool
 }
 
-// recordConflictingDirsFromError extracts from the load error err the pairs of
+// recordDirsWithDuplicateObjects extracts from the load error err the pairs of
 // directories that define the same object differently, and stores them in v. It
 // returns false if loading the directories separately would not fix err. That
 // is the case if err includes any other problem, or if both definitions are in
@@ -209,8 +209,8 @@ func (v *multiEnvironmentLoader) recordDirsWithDuplicateObjects(err error) bool 
 	return true
 }
 
-// truncateWherePathsDiverge returns the paths a and b up to and including the
-// first element in which they differ.
+// cutPathsAfterFirstDifference returns the paths a and b up to and including
+// the first element in which they differ.
 func cutPathsAfterFirstDifference(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
 		strings.Split(filepath.Clean(b), string(filepath.Separator))

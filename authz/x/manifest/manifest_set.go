@@ -46,7 +46,7 @@ type Set struct {
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
-	// overlaysWithUnappliedPolicyPatches lists the unbuilt kustomizations that
+	// unbuiltOverlaysPatchingPolicies lists the unbuilt kustomizations that
 	// patch policies.
 	unbuiltOverlaysPatchingPolicies []string
 
@@ -90,7 +90,7 @@ type objectSourceFileInfo struct {
 	location        SourceLocation
 	sourceSpan      sourceSpan
 	fieldLineFinder *fieldLineFinder // nil if the object was not read from input
-	// kustomizeProvenance identifies the source files of the object if a
+	// kustomizeInputFiles identifies the source files of the object if a
 	// kustomization built it. Otherwise it is nil.
 	kustomizeInputFiles *kustomizedPolicySources
 }
@@ -120,7 +120,7 @@ func (o objectSourceFileInfo) LocationToEdit(field string) SourceLocation {
 	return o.FieldLocation(field)
 }
 
-// SourceContainsField reports whether field is present in the object's source.
+// IsFieldWrittenInFile reports whether field is present in the object's source.
 func (o objectSourceFileInfo) IsFieldWrittenInFile(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
@@ -129,8 +129,8 @@ func (o objectSourceFileInfo) IsFieldWrittenInFile(field string) bool {
 	return exists
 }
 
-// HasYAMLCommentBeforeListItem reports whether a comment directly precedes a
-// list item, such as spec.rules[1].
+// HasCommentAboveListItem reports whether a comment directly precedes a list
+// item, such as spec.rules[1].
 func (o objectSourceFileInfo) HasCommentAboveListItem(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
@@ -151,8 +151,8 @@ func (s *Set) IstioPolicies() []istio.Policy {
 	return out
 }
 
-// IstioAuthentications returns the RequestAuthentications in the form that
-// package istio accepts.
+// ToIstioRequestAuthentications returns the RequestAuthentications in the form
+// that package istio accepts.
 func (s *Set) ToIstioRequestAuthentications() []istio.RequestAuthentication {
 	out := make([]istio.RequestAuthentication, len(s.Authentications))
 	for i := range s.Authentications {

@@ -53,7 +53,7 @@ type parsedMeshResources struct {
 	podLabelsByGateway             map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
-// A workloadOrServicePort is the map key for resolving a Service port to a
+// A portResolutionKey is the map key for resolving a Service port to a
 // container port. It identifies one of two things:
 //   - a Service and a port number, which map to the targetPort (a number or a
 //     name);

@@ -18,7 +18,7 @@ func isMeshConfig(n *documentNode) bool {
 	return n.memberValue("meshConfig") != nil || slices.ContainsFunc(n.objectMembers, isMeshConfigField)
 }
 
-// hasMostlyMeshConfigFields reports whether the document n has a meshConfig
+// isVeryLikelyMeshConfig reports whether the document n has a readMeshConfig
 // key, or whether more than half of its keys are MeshConfig fields. It is used
 // instead of the more lenient isMeshConfig for files that were found by
 // scanning a directory. Such files may be Helm values for other charts, which
@@ -118,7 +118,7 @@ var policyRelevantFields = []string{
 	"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization",
 }
 
-// dropUndecodableNonAuthzFields returns a copy of the MeshConfig n without the
+// dropBadFieldsUnrelatedToAuthz returns a copy of the MeshConfig n without the
 // fields that cannot be decoded and do not affect authorization. A repository
 // can contain MeshConfigs for many Istio releases.
 func (r *manifestReader) dropBadFieldsUnrelatedToAuthz(path string, n *documentNode, at SourceLocation) *documentNode {

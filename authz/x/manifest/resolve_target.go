@@ -235,10 +235,10 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	return o, nil
 }
 
-// didYouMeanTargetSuffix returns a suggestion to append to the error message
-// for an invalid target name. For example, "shop/cart" and "cart.shop" both
-// yield ", such as Service/shop/cart". The argument name is interpreted as a
-// Service's namespace and name, its host name, or its bare name.
+// formatTargetNameSuggestion returns a suggestion to append to the error
+// message for an invalid target name. For example, "shop/cart" and "cart.shop"
+// both yield ", such as Service/shop/cart". The argument name is interpreted as
+// a Service's namespace and name, its host name, or its bare name.
 func formatTargetNameSuggestion(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
@@ -300,7 +300,8 @@ func (s *Set) objectsInPolicyTargetRefs() []istio.Object {
 	return s.lazyLookupTables().objectsTargetedByPolicies
 }
 
-// IsTargetRefOfAnyPolicy reports whether any policy lists o in its targetRefs.
+// HasPolicyTargetingObject reports whether any policy lists o in its
+// targetRefs.
 func (s *Set) HasPolicyTargetingObject(o istio.Object) bool {
 	return s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}] != nil
 }

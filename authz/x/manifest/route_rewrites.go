@@ -29,8 +29,8 @@ type URLRewriteRoute struct {
 	matches       []routeMatch // at least one must match
 	rewrite       pathRewrite
 	rewrittenHost string // "" keeps the original host
-	// matchesOfCompetingRoutes holds the matches of all rules among which the
-	// proxy chooses, including rules that rewrite nothing.
+	// matchRulesOfAllSiblingRoutes holds the matches of all rules among which
+	// the proxy chooses, including rules that rewrite nothing.
 	matchRulesOfAllSiblingRoutes *[]routeMatch
 }
 
@@ -200,7 +200,7 @@ func (r *URLRewriteRoute) GuessOriginalRequests(q query.Query) []query.Query {
 	return out
 }
 
-// BehaviorFingerprint returns a string that is equal for routes with the same
+// EquivalenceKey returns a string that is equal for routes with the same
 // behavior, regardless of where they are defined.
 func (r *URLRewriteRoute) EquivalenceKey() string {
 	var b strings.Builder
@@ -236,7 +236,7 @@ func (s *Set) URLRewriteRoutesForService(service istio.Object) []*URLRewriteRout
 	return s.parsedMeshResources.rewriteRoutesByService[service]
 }
 
-// HasURLRewriteAtUnknownGateway reports whether any route with a host or path
+// HasRewriteOnUndefinedGateway reports whether any route with a host or path
 // rewrite is attached to a gateway that the manifests do not define as a
 // Gateway API resource. An example is a VirtualService that is bound to a
 // classic Istio Gateway.

@@ -202,8 +202,8 @@ func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string)
 		})
 }
 
-// minVersionForNamespacedGatewayRefs is Istio 1.25, the first release in which
-// a policy that targets a Gateway must be in the Gateway's namespace. Older
+// gatewayNamespaceCheckMinVersion is Istio 1.25, the first release in which a
+// policy that targets a Gateway must be in the Gateway's namespace. Older
 // releases match the Gateway by name only.
 const gatewayNamespaceCheckMinVersion istio.Version = 25 << 8
 
@@ -245,10 +245,10 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 //     a Service.
 //   - For a policy without targetRefs, Object has the kind "Workload", a
 //     namespace and no name. It means all pods in that namespace, or only those
-//     with LastPodSelectorLabel if that is set.
+//     with RequiredPodLabel if that is set.
 type PolicyAttachmentScope struct {
 	istio.Object
-	// LastPodSelectorLabel is the selector's last label in sort order, such as
+	// RequiredPodLabel is the selector's last label in sort order, such as
 	// app=cart.
 	RequiredPodLabel string
 }

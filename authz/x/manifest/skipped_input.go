@@ -12,9 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A SkippedManifestAuthzImpact classifies a manifest that could not be
-// evaluated, such as a Helm template, by how it could change authorization
-// decisions.
+// An ImpactOfSkippedManifest classifies a manifest that could not be evaluated,
+// such as a Helm template, by how it could change authorization decisions.
 type ImpactOfSkippedManifest uint8
 
 // The classes of skipped input, from the least to the most significant.
@@ -48,10 +47,10 @@ type SkippedManifest struct {
 	// skippedPolicies has one entry per skipped policy. If it is empty, the
 	// policies can apply to any target.
 	skippedPolicies []templatedPolicySummary
-	// objectsItMayDefine lists the Services, Gateways and Namespaces that the
-	// skipped input may define.
+	// possiblyDefinedObjects lists the Services, Gateways and Namespaces that
+	// the skipped input may define.
 	possiblyDefinedObjects []istio.Object
-	// templateVariableNames lists the names of the ${...} placeholders in the
+	// unresolvedVariableNames lists the names of the ${...} placeholders in the
 	// skipped input.
 	unresolvedVariableNames []string
 	// kustomizationDir is the directory of the kustomization that the skipped
@@ -72,7 +71,7 @@ func (k *SkippedManifest) Location() SourceLocation {
 	return SourceLocation{File: k.File, Line: k.Line}
 }
 
-// CannotAllowMoreRequests reports whether k, a manifest that could not be
+// HasOnlyDenyOrCustomPolicies reports whether k, a manifest that could not be
 // loaded, is known to contain only DENY and CUSTOM policies. Such a manifest
 // could cause more requests to be denied, but could not cause any to be
 // allowed.
@@ -82,9 +81,9 @@ func (k *SkippedManifest) HasOnlyDenyOrCustomPolicies() bool {
 	})
 }
 
-// HasOnlyWholePoliciesNotPatches reports whether k, a manifest that could not
-// be loaded, is known to contain only complete policies. It returns false if k
-// may contain patches, which could change the policies that were loaded.
+// CannotPatchLoadedPolicies reports whether k, a manifest that could not be
+// loaded, is known to contain only complete policies. It returns false if k may
+// contain patches, which could change the policies that were loaded.
 func (k *SkippedManifest) CannotPatchLoadedPolicies() bool {
 	return len(k.skippedPolicies) > 0 &&
 		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
@@ -173,9 +172,9 @@ var (
 	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
 )
 
-// hasPolicies reports whether unparsed text defines Istio policies. It excludes
-// Linkerd's kind of the same name, and Istio's CRDs, which also mention the
-// kinds.
+// textDefinesIstioPolicies reports whether unparsed text defines Istio
+// policies. It excludes Linkerd's kind of the same name, and Istio's CRDs,
+// which also mention the kinds.
 func textDefinesIstioPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
 	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
@@ -248,7 +247,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	}, o.rootNode.toJSON())
 }
 
-// recordFluxSubstitutionValues remembers values that Flux may substitute for
+// rememberFluxVariableValues remembers values that Flux may substitute for
 // placeholders.
 func (r *manifestReader) rememberFluxVariableValues(values *documentNode) {
 	for name, value := range stringMap(values) {
@@ -256,7 +255,7 @@ func (r *manifestReader) rememberFluxVariableValues(values *documentNode) {
 	}
 }
 
-// sortAndHashSkippedManifests post-processes Set.SkippedInputs, the list of
+// finalizeListOfSkippedManifests post-processes Set.SkippedInputs, the list of
 // manifests that could not be loaded. It sorts the list by possible impact on
 // authorization decisions, highest first.
 //

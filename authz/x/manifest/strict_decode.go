@@ -28,12 +28,12 @@ func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
 
 func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
-// acceptedButUnreadField is the type of a struct field that is accepted in the
-// input but not read.
+// ignoredInputField is the type of a struct field that is accepted in the input
+// but not read.
 type ignoredInputField struct{}
 
-// A nodeUnmarshaler decodes itself from a node. Its method returns an error
-// message, or "" on success.
+// A documentNodeUnmarshaler decodes itself from a node. Its method returns an
+// error message, or "" on success.
 type documentNodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
 // decode decodes the parsed YAML or JSON value n into the Go value that dest

@@ -88,9 +88,10 @@ type DecisionDifference struct {
 	ChangeListIsIncomplete bool `json:"truncated,omitempty"`
 }
 
-// CompareDecisions returns the authorization decisions that differ between the
-// mesh with sidecars and the fully migrated mesh. It omits one expected
-// difference: after the migration, the waypoint itself may connect to the pods.
+// FindChangedAuthzDecisions returns the authorization decisions that differ
+// between the mesh with sidecars and the fully migrated mesh. It omits one
+// expected difference: after the migration, the waypoint itself may connect to
+// the pods.
 func (p *SidecarToWaypointPlan) FindChangedAuthzDecisions() ([]DecisionDifference, error) {
 	after, err := p.manifestsAfterCompletedSteps(sidecarMigrationProgress{
 		numFilesApplied: len(p.Files), servicesUseWaypoint: true, podsRestarted: true,
@@ -143,8 +144,8 @@ func (p *SidecarToWaypointPlan) FindChangedAuthzDecisions() ([]DecisionDifferenc
 	return differences, nil
 }
 
-// requestDestinationsInNamespace returns the Services, workloads and Gateways
-// in the namespace that a client can call.
+// listDestinationsInNamespace returns the Services, workloads and Gateways in
+// the namespace that a client can call.
 func (p *SidecarToWaypointPlan) listDestinationsInNamespace() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {

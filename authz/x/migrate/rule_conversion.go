@@ -57,7 +57,7 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 	removeMatchAllFromAndToLists(r)
 }
 
-// dropEmptySourcesAndOperations removes the "from" list of r if any of its
+// removeMatchAllFromAndToLists removes the "from" list of r if any of its
 // sources is empty, and the "to" list if any of its operations is empty. An
 // empty entry is meant to match everything, but Istio rejects it. Omitting the
 // list has the intended meaning and is valid.

@@ -78,7 +78,7 @@ const (
 type serviceWithWorkloads struct {
 	*istio.Service
 	workloads []*istio.Workload
-	// workloadMissingFromInput is true if the input has no workload for the
+	// hasNoWorkloadManifest is true if the input has no workload for the
 	// Service, so that only the labels of the Service's selector are known.
 	hasNoWorkloadManifest bool
 	// usesWaypoint is true if the Service will use the waypoint.
@@ -97,8 +97,8 @@ type sidecarPolicyResource struct {
 
 func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
 
-// needsHTTP reports whether enforcing s requires inspecting HTTP, which ztunnel
-// cannot do.
+// requiresL7Enforcement reports whether enforcing s requires inspecting HTTP,
+// which ztunnel cannot do.
 func (s sidecarPolicyResource) requiresL7Enforcement() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
@@ -236,7 +236,7 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 	return sources
 }
 
-// A selectedPodsExtent is the result of comparing a policy's label selector
+// A podSelectorCoverage is the result of comparing a policy's label selector
 // with the pods behind a Service. The selector matches none, some or all of
 // those pods.
 type podSelectorCoverage int

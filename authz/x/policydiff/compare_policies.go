@@ -88,7 +88,7 @@ type DecisionChange struct {
 // An AuthzOutcome is the outcome of a request under either the old or the new
 // policies.
 type AuthzOutcome struct {
-	// Result is one of [Allowed], [Denied], [DelegatedToProvider] and
+	// Decision is one of [Allowed], [Denied], [DelegatedToProvider] and
 	// [DependsOnProxyPath]. Delegated means that the request passes if an
 	// extension provider allows it. Depends means that the outcome depends on
 	// which proxies enforce the policies, which the input does not show.
@@ -101,7 +101,7 @@ type AuthzOutcome struct {
 	DecidingRule authz.Source `json:"source,omitzero"`
 }
 
-// The values of [Decision.Result].
+// The values of [Decision.Decision].
 const (
 	Allowed             = "ALLOWED"
 	Denied              = "DENIED"
@@ -115,8 +115,8 @@ type PolicyEdit struct {
 	Namespace  string `json:"namespace"`
 	Name       string `json:"name"`
 	ChangeType string `json:"what"` // "added", "removed" or "changed"
-	// ChangesDecisions is true if at least one of the reported changes depends
-	// on this edit.
+	// AffectsAuthzDecisions is true if at least one of the reported changes
+	// depends on this edit.
 	AffectsAuthzDecisions bool `json:"effect"`
 }
 
@@ -225,7 +225,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	return report, nil
 }
 
-// requestsBeforeRouteRewrite reverses route rewrites for the given test
+// undoRouteRewritesInRequests reverses route rewrites for the given test
 // requests. For example, if a route rewrites /v1/cart to /cart, a request for
 // /cart yields a request for /v1/cart.
 //
@@ -246,7 +246,7 @@ func undoRouteRewritesInRequests(all []query.Query, sides ...*policyRevisionEval
 	return out
 }
 
-// requestComplexityScore measures how many attributes q specifies. A client
+// scoreRequestComplexity measures how many attributes q specifies. A client
 // without an identity counts as more complex than one with an identity, because
 // it is less plausible.
 func scoreRequestComplexity(q *query.Query) int {
@@ -268,8 +268,8 @@ const maxSamplesPerChange = 50
 // individual rules are generated first, so the limit does not drop them.
 const maxRequestsPerClient = 5000
 
-// flagEditIfItCausesDecisionChange sets e.ChangesDecisions if the policy edit e
-// is responsible for any changed authorization decision in the report. The
+// markEditIfItAffectsDecisions sets e.AffectsAuthzDecisions if the policy edit
+// e is responsible for any changed authorization decision in the report. The
 // arguments was and is evaluate the old and the new policies.
 //
 // The edit is tested in two ways: it is applied alone to the old policies, and

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// An oldOrNewPolicyEvaluator evaluates requests against one of the two policy
+// A policyRevisionEvaluator evaluates requests against one of the two policy
 // sets that are being compared: the one before the change or the one after it.
 type policyRevisionEvaluator struct {
 	proxypath.Evaluator
@@ -89,7 +89,7 @@ func DestinationPolicyFingerprint(
 	return a + "\n" + b, same, nil
 }
 
-// fingerprintProxiesAndPolicies returns a string that identifies the proxies,
+// buildKeyFromProxiesAndPolicies returns a string that identifies the proxies,
 // policy names and route rewrites that apply to requests for j's destination.
 // If two evaluators have the same fingerprint and none of those policies was
 // edited, they decide every request in the same way.
@@ -97,7 +97,7 @@ func (j *policyRevisionEvaluator) buildKeyFromProxiesAndPolicies() string {
 	return j.buildKeyFromProxyChains(j.possibleProxyChains) + j.buildKeyFromURLRewrites()
 }
 
-// fingerprintURLRewrites returns a summary of the routes that rewrite requests
+// buildKeyFromURLRewrites returns a summary of the routes that rewrite requests
 // before they reach the destination. Two evaluators have equal keys if their
 // routes perform the same rewrites.
 func (j *policyRevisionEvaluator) buildKeyFromURLRewrites() string {
@@ -135,7 +135,7 @@ func (j *policyRevisionEvaluator) buildKeyFromProxyChains(plan *proxypath.Possib
 	return b.String()
 }
 
-// fingerprintProxiesUsedByClient returns a key that groups client identities by
+// buildProxyChainKeyForClient returns a key that groups client identities by
 // the proxies that their requests pass through. Clients with the same key are
 // subject to the same policies. The key is "" for a client that uses the
 // default proxies, which are those assumed when no client is specified.
@@ -153,7 +153,7 @@ func (j *policyRevisionEvaluator) buildProxyChainKeyForClient(client string) str
 	return j.buildKeyFromProxyChains(plan)
 }
 
-// settingsForGeneratingRequests returns the settings for generating test
+// meshSettingsForTestRequests returns the settings for generating test
 // requests: the Istio version, the trust domains, the root namespace and the
 // protocol. It names no proxy, because the requests are generated as the client
 // sends them, regardless of which proxies enforce the policies.
@@ -168,7 +168,7 @@ func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 	return t
 }
 
-// withOnePolicyReplaced returns a copy of the evaluator j that uses another
+// cloneWithPolicyReplaced returns a copy of the evaluator j that uses another
 // version of one policy. The edit e names the policy, and the argument other
 // holds the manifests with the version to use. If those manifests do not
 // contain the policy, the copy evaluates requests without it.

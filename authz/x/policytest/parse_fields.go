@@ -195,8 +195,8 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 	return true
 }
 
-// forEachKnownMember is like forEachMember but reports an error for any key
-// that is not in knownKeys.
+// forEachKeyRejectingUnknown is like forEachMember but reports an error for any
+// key that is not in knownKeys.
 func (p *testTableParser) forEachKeyRejectingUnknown(
 	n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node),
 ) bool {

@@ -120,7 +120,7 @@ type testTableParser struct {
 	yamlMergeKeyCount       int
 }
 
-// A testCaseFromOrToEntry is one entry of a test case's "from" list (a client)
+// A namedClientOrOperation is one entry of a test case's "from" list (a client)
 // or "to" list (an operation), together with the name under which test reports
 // show it.
 type namedClientOrOperation struct {
@@ -380,7 +380,7 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrO
 	return namedClientOrOperation{n.Value, f}
 }
 
-// testRequestOverrides holds the functions that apply the request fields of an
+// requestFieldSetters holds the functions that apply the request fields of an
 // object to a Case, in order.
 type requestFieldSetters struct{ setters []func(*Case) }
 

@@ -17,26 +17,26 @@ import (
 // reaches its policy and matches it. A request that a DENY policy denies never
 // reaches the ALLOW policies, so it covers none of their rules.
 type PolicyRuleCoverage struct {
-	// RuleAlternativeCount is the number of alternatives in the policies that
+	// TotalRuleBranches is the number of alternatives in the policies that
 	// target a Service or Gateway, or that select the pods of some case.
 	TotalRuleBranches   int `json:"alternatives"`
 	CoveredRuleBranches int `json:"hit"`
-	// UncoveredAlternatives lists the alternatives that no case hits.
+	// UncoveredRuleBranches lists the alternatives that no case hits.
 	UncoveredRuleBranches []UncoveredRuleBranch `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
 	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
-// An UncoveredRuleAlternative is a combination of a policy rule's "from" and
-// "to" entries that no test case exercises.
+// An UncoveredRuleBranch is a combination of a policy rule's "from" and "to"
+// entries that no test case exercises.
 type UncoveredRuleBranch struct {
 	PolicyName       string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
 	FieldPath        string `json:"field"`  // field path, for finding the line
 	PolicyIndex      int    `json:"-"`      // index in the input's policies
-	// Reason explains why no case can hit the alternative if no case has a
-	// target that its policy applies to. Otherwise it is empty.
+	// UnreachableReason explains why no case can hit the alternative if no case
+	// has a target that its policy applies to. Otherwise it is empty.
 	UnreachableReason string `json:"why,omitempty"`
 }
 
@@ -55,7 +55,7 @@ func (c PolicyRuleCoverage) Percent() float64 {
 type coverageTracker struct {
 	ruleBranches        []dnf.ExpandedRule
 	isRuleBranchCovered []bool
-	// policyAppliesToSomeCase records, for each policy, whether some case has a
+	// isPolicyUsedByAnyTest records, for each policy, whether some case has a
 	// target that the policy applies to or hits the policy at a later proxy.
 	isPolicyUsedByAnyTest    []bool
 	policies                 []istio.Policy
@@ -79,7 +79,7 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 // A ruleCoverageRecorder measures test coverage for one part of a policy rule
 // at one proxy. The part is one combination of the rule's "from" and "to"
 // entries. When a test request matches that part, the recorder sets the
-// booleans that isRuleCoveredByTest and isPolicyExercisedByTest point to. The
+// booleans that ruleCoveredFlag and policyCoveredFlag point to. The
 // coverageTracker owns those booleans.
 type ruleCoverageRecorder struct {
 	compiledRule          dnf.Matcher
@@ -114,8 +114,8 @@ func actionOfDecidingPolicy(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// newRecordersForPolicyRules prepares to measure test coverage at the proxy t.
-// For each combination of a rule's "from" and "to" entries, it returns a
+// newRecorderForEachRuleBranch prepares to measure test coverage at the proxy
+// t. For each combination of a rule's "from" and "to" entries, it returns a
 // compiled matcher that marks the combination as covered when a request
 // matches. The argument indexes selects policies from c.policies. Policies that
 // do not apply to t are skipped.
@@ -183,8 +183,8 @@ func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
-// ruleAlternativeFieldPath returns the field path that identifies a part of a
-// rule in a coverage report, such as spec.rules[0].to[1]. The part is one
+// fieldPathOfRuleBranch returns the field path that identifies a part of a rule
+// in a coverage report, such as spec.rules[0].to[1]. The part is one
 // combination of the rule's "from" and "to" entries. The path names the entry
 // that best distinguishes this combination from the rule's others.
 func fieldPathOfRuleBranch(a *dnf.ExpandedRule) string {

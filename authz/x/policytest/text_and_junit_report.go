@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A PolicyFieldFileAndLineFunc returns the position of a field of the policy
-// with the given index, such as policies/cart.yaml:12.
+// A LocatePolicyFieldFunc returns the position of a field of the policy with
+// the given index, such as policies/cart.yaml:12.
 type LocatePolicyFieldFunc func(policy int, field string) string
 
 // WriteText writes each failed test case as a diff, followed by the parts of

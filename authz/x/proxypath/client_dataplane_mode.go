@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A clientDataplaneConfig describes how a client's requests enter the mesh.
+// A clientMeshEnrollment describes how a client's requests enter the mesh.
 type clientMeshEnrollment struct {
 	// waypointBypassReason explains why the client's requests bypass waypoints.
 	// It is empty if they do not.

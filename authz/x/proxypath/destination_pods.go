@@ -81,12 +81,12 @@ func parseLabels(text string) map[string]string {
 	return out
 }
 
-// anyPodName is the workload name that represents pods of which only the
-// namespace is known.
+// wildcardWorkloadName is the workload name that represents pods of which only
+// the namespace is known.
 const wildcardWorkloadName = "*"
 
-// formatLabels formats labels as a=b,c=d. It returns anyPodName if there are
-// none.
+// formatLabels formats labels as a=b,c=d. It returns wildcardWorkloadName if
+// there are none.
 func formatLabels(labels map[string]string) string {
 	if len(labels) == 0 {
 		return wildcardWorkloadName
@@ -306,7 +306,7 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.GatewayOrWorkload.Namespace, account)
 }
 
-// proxyServingDestinationPods returns the proxy that receives traffic for the
+// findInboundProxyOfPods returns the proxy that receives traffic for the
 // destination pod c if the pod runs in the given data plane mode. That proxy is
 // a sidecar, a ztunnel, or the pod itself if it is a gateway. The string
 // enforced lists the policies that the proxy enforces, and is empty if there

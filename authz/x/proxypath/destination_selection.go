@@ -87,10 +87,10 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 	return out
 }
 
-// checkTargetName returns an error if the name of the destination o is probably
-// misspelled, because evaluating requests for it would give a misleading
-// result. A destination that is missing from the manifests is considered
-// misspelled in any of these cases:
+// rejectMisspelledDestination returns an error if the name of the destination o
+// is probably misspelled, because evaluating requests for it would give a
+// misleading result. A destination that is missing from the manifests is
+// considered misspelled in any of these cases:
 //   - The manifests contain a similar name.
 //   - They contain nothing in the namespace of o.
 //   - They contain other objects of the same kind in that namespace.
@@ -130,8 +130,8 @@ func (f *pathFinder) rejectMisspelledDestination(o istio.Object) error {
 		manifest.ObjectName(o), near)
 }
 
-// isGatewayNamedByUseWaypointLabel reports whether a label in the input selects
-// gateway as a waypoint.
+// isGatewayUsedAsWaypoint reports whether a label in the input selects gateway
+// as a waypoint.
 func (f *pathFinder) isGatewayUsedAsWaypoint(gateway istio.Object) bool {
 	inherited, _ := f.manifests.NamespaceWaypoint(gateway.Namespace)
 	return inherited != nil && *inherited == gateway ||
@@ -140,20 +140,21 @@ func (f *pathFinder) isGatewayUsedAsWaypoint(gateway istio.Object) bool {
 		})
 }
 
-// A destinationOfSelectorPolicies is a Service or workload whose pods are
+// A destinationMatchedBySelector is a Service or workload whose pods are
 // covered by a policy with a label selector, or by a namespace-wide or
-// mesh-wide policy. Two such destinations have the same enforcementFingerprint
-// if they have the same data plane mode and the same policies.
+// mesh-wide policy. Two such destinations have the same
+// dataPlaneModeAndPoliciesKey if they have the same data plane mode and the
+// same policies.
 type destinationMatchedBySelector struct {
 	istio.Object
 	dataPlaneModeAndPoliciesKey string
 }
 
-// inferDestinationFromSelectors picks the Service or workload to evaluate when
-// the user names none and the policies use selectors instead of targetRefs. It
-// returns a destination that those policies apply to. It returns an error if
-// there is no such destination, or if the candidates differ in their policies
-// or data plane mode.
+// pickDestinationByPolicySelector picks the Service or workload to evaluate
+// when the user names none and the policies use selectors instead of
+// targetRefs. It returns a destination that those policies apply to. It returns
+// an error if there is no such destination, or if the candidates differ in
+// their policies or data plane mode.
 func (f *pathFinder) pickDestinationByPolicySelector() (istio.Object, error) {
 	all := f.destinationsMatchedBySelectors(false)
 	switch {

@@ -65,7 +65,7 @@ type ProxyRules struct {
 // sequence of proxies that the request may pass through.
 type AuthzResultsByPath struct {
 	*PossibleProxyChains
-	// ResultsByPathAndProxy holds the result of each proxy on each of the
+	// ProxyResultsForEachPath holds the result of each proxy on each of the
 	// plan's paths, indexed by path and then by proxy.
 	ProxyResultsForEachPath [][]ProxyResult
 }
@@ -283,8 +283,8 @@ func (s *ProxyResult) Decision() AuthzDecision {
 	return Allow
 }
 
-// Decision returns the overall authorization decision for the request, and the
-// result of the proxy that made it.
+// OverallDecision returns the overall authorization decision for the request,
+// and the result of the proxy that made it.
 //
 // If the manifests leave open which proxies the request passes through, every
 // possible route was evaluated. If the routes disagree, Decision returns

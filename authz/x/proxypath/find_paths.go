@@ -16,8 +16,8 @@ type pathFinder struct {
 	manifests  *manifest.Set
 	foundPaths *PossibleProxyChains
 	client     clientMeshEnrollment
-	// guessedWaypointNameWarning is a pending note that the waypoint's name was
-	// guessed. It is added to the plan only if a later proxy checks the
+	// warningThatWaypointWasGuessed is a pending note that the waypoint's name
+	// was guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
 	warningThatWaypointWasGuessed string
 }
@@ -66,7 +66,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	return f.foundPaths, nil
 }
 
-// firstProxyTypeName returns the kind of the first proxy that the request
+// describeFirstProxyKind returns the kind of the first proxy that the request
 // passes through, such as "waypoint", for use in a message. If there is no
 // proxy, it returns the generic word "proxy".
 func (p *PossibleProxyChains) describeFirstProxyKind() string {
@@ -285,11 +285,11 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	return ""
 }
 
-// urlRewriteRoutesPerProxy returns the VirtualService and HTTPRoute rules that
-// may rewrite the request's host or path on its route to the destination. The
-// result has up to two lists, in the order in which they apply. The first has
-// the rules of the client, if it is a gateway. The second has the mesh rules,
-// which apply if the client has a sidecar or if behindWaypoint is true.
+// findURLRewritesAtEachProxy returns the VirtualService and HTTPRoute rules
+// that may rewrite the request's host or path on its route to the destination.
+// The result has up to two lists, in the order in which they apply. The first
+// has the rules of the client, if it is a gateway. The second has the mesh
+// rules, which apply if the client has a sidecar or if behindWaypoint is true.
 func (f *pathFinder) findURLRewritesAtEachProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
 	var ofGateway, ofMesh []*manifest.URLRewriteRoute
 	for _, r := range f.manifests.URLRewriteRoutesForService(f.foundPaths.Destination) {

@@ -12,15 +12,14 @@ import (
 // An inboundConnectionMode describes how a connection arrives at a pod: with
 // mutual TLS or in plaintext, and through the pod's sidecar or bypassing it.
 type inboundConnectionMode struct {
-	// conditionDescription describes when this transport is used. It is empty
-	// if this is the only possible transport.
+	// appliesWhenText describes when this transport is used. It is empty if
+	// this is the only possible transport.
 	appliesWhenText string
 	// bypassesSidecar is true if the sidecar does not intercept the port.
 	bypassesSidecar bool
 	// plaintext is true if the connection has no client identity.
 	plaintext bool
-	// reasonProxyClosesConnection explains why the proxy closes the connection,
-	// if it does.
+	// rejectionReason explains why the proxy closes the connection, if it does.
 	rejectionReason string
 }
 
@@ -29,10 +28,10 @@ const (
 	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
-// PathDependsOnPerPortSetting reports whether condition mentions a setting that
-// can vary by port: the mutual TLS mode, or whether the sidecar intercepts the
-// port. Pass the ConditionDescription field of a [ProxySequence], which is the
-// text that explains when a request follows that path.
+// ConditionVariesByPort reports whether condition mentions a setting that can
+// vary by port: the mutual TLS mode, or whether the sidecar intercepts the
+// port. Pass the AppliesWhenText field of a [ProxySequence], which is the text
+// that explains when a request follows that path.
 func ConditionVariesByPort(condition string) bool {
 	return strings.Contains(condition, sidecarBypassConditionText) ||
 		strings.Contains(condition, mtlsModeConditionPrefix)

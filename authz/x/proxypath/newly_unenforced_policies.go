@@ -10,9 +10,11 @@ import (
 
 // A NoLongerEnforcedPolicy reports that a change to the mesh, such as removing
 // a waypoint, would leave a policy unenforced. Before the change, some proxy
-// enforces PolicyRef for requests to Target. After the change, no proxy does.
+// enforces PolicyResource for requests to Target. After the change, no proxy
+// does.
 type NoLongerEnforcedPolicy struct {
-	// PolicyRef identifies the AuthorizationPolicy or RequestAuthentication.
+	// PolicyResource identifies the AuthorizationPolicy or
+	// RequestAuthentication.
 	PolicyResource istio.Object
 	// Target is the Service or ServiceEntry whose requests the policy no longer
 	// applies to. It is the zero value if the policy is no longer enforced for

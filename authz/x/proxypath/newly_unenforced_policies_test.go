@@ -55,7 +55,7 @@ metadata: {name: pods, namespace: shop}
 spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {namespaces: [shop]}}]}]}
 `
 
-// TestReportsPoliciesThatChangeLeavesUnenforced verifies that a change of
+// TestPoliciesNoLongerEnforcedAfterChangeAreReported verifies that a change of
 // labels or Gateways reports the policies that stop being enforced, but not
 // those that were never enforced.
 func TestPoliciesNoLongerEnforcedAfterChangeAreReported(t *testing.T) {

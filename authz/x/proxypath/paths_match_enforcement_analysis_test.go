@@ -10,11 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// TestPathsAgreeWithIstioEnforcers cross-checks this package, which finds the
-// proxies on a request's path, against package istio, which finds the enforcers
-// of a policy. For random meshes, a proxy on the path to a workload or Service
-// must evaluate a policy if and only if package istio lists it as an enforcer
-// of that policy.
+// TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis cross-checks this
+// package, which finds the proxies on a request's path, against package istio,
+// which finds the enforcers of a policy. For random meshes, a proxy on the path
+// to a workload or Service must evaluate a policy if and only if package istio
+// lists it as an enforcer of that policy.
 func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 	counts := map[istio.Enforcer]int{}
 	for seed := range uint64(1200) {

@@ -7,11 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// anyNamespaceOrGatewayName represents an arbitrary namespace or Gateway that
-// is not in the input.
+// wildcardResourceName represents an arbitrary namespace or Gateway that is not
+// in the input.
 const wildcardResourceName = "*"
 
-// GuaranteedDestinationsOfPolicy returns representative proxies that a policy
+// FindTargetsAlwaysCoveredByPolicy returns representative proxies that a policy
 // applies to, whatever else the mesh contains. Use the result to compare the
 // scope of policies: a second policy that applies to all returned proxies
 // applies wherever the first one does.
@@ -57,9 +57,9 @@ func FindTargetsAlwaysCoveredByPolicy(
 	return out
 }
 
-// guaranteedDestinationsOfSelector returns one dummy pod that has exactly the
-// labels in the policy's selector. It implements
-// [GuaranteedDestinationsOfPolicy] for a policy without targetRefs.
+// newDummyPodMatchingSelector returns one dummy pod that has exactly the labels
+// in the policy's selector. It implements [FindTargetsAlwaysCoveredByPolicy]
+// for a policy without targetRefs.
 //
 // The pod is in ambient mode if ztunnel would enforce the policy, and has a
 // sidecar otherwise. One pod is enough, because sidecars enforce every policy
@@ -104,7 +104,7 @@ func PoliciesMayOverlap(
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }
 
-// serviceMayUseReferencedWaypoint reports whether a policy with the targetRefs
+// gatewayPolicyMayApplyToService reports whether a policy with the targetRefs
 // refs might apply to the Service t through its waypoint. It returns true if
 // refs names any Gateway and the manifests do not show which waypoint t uses.
 func gatewayPolicyMayApplyToService(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {

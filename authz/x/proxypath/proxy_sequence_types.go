@@ -58,7 +58,7 @@ type ClientAndDestinationOptions struct {
 	SkipTargetNameCheck bool
 }
 
-// A PossiblePaths lists the sequences of proxies that a request may pass
+// A PossibleProxyChains lists the sequences of proxies that a request may pass
 // through to reach its destination.
 type PossibleProxyChains struct {
 	// Destination is the object that the client calls: a Service, ServiceEntry,
@@ -67,13 +67,13 @@ type PossibleProxyChains struct {
 	// DestinationPort is Options.Port or, if that is 0, the Service's only
 	// port.
 	DestinationPort uint16
-	// TCP is true if the port is not an HTTP port or if the options specified
-	// TCP.
+	// IsPlainTCP is true if the port is not an HTTP port or if the options
+	// specified TCP.
 	IsPlainTCP bool
 	// Paths has one element, unless the input leaves something unspecified or
 	// the destination's pods differ.
 	Paths []ProxySequence
-	// DependsOnlyOnReceivingPod is true if the input leaves nothing
+	// VariesOnlyByDestinationPod is true if the input leaves nothing
 	// unspecified, so that the path of a request depends only on which pod
 	// receives it.
 	VariesOnlyByDestinationPod bool
@@ -87,8 +87,8 @@ type PossibleProxyChains struct {
 // A ProxySequence is the sequence of proxies that evaluate a request. It has no
 // proxies if no policy is enforced.
 type ProxySequence struct {
-	// ConditionDescription describes when a request takes this path, such as
-	// "the pods have sidecars". It is empty if the path is certain.
+	// AppliesWhenText describes when a request takes this path, such as "the
+	// pods have sidecars". It is empty if the path is certain.
 	AppliesWhenText string
 	Proxies         []Proxy
 }
@@ -107,22 +107,22 @@ type Proxy struct {
 	PrecedingWaypointIdentity string
 	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
-	// NoClientIdentity is true if the connection is plaintext and so has no
+	// ReceivesPlaintext is true if the connection is plaintext and so has no
 	// client identity.
 	ReceivesPlaintext bool
 	// RejectionReason explains why the proxy closes the connection before it
 	// evaluates any policy. It is empty if the proxy accepts the connection.
 	RejectionReason string
-	// URLRewritesByEarlierProxies holds the routes that rewrite the path and
-	// host before the proxy sees the request. It has one list for each
-	// preceding proxy, in order.
+	// PrecedingURLRewrites holds the routes that rewrite the path and host
+	// before the proxy sees the request. It has one list for each preceding
+	// proxy, in order.
 	PrecedingURLRewrites [][]*manifest.URLRewriteRoute
 }
 
-// RequestAfterEarlierProxies returns the client's request q as the proxy p sees
-// it. Earlier proxies may have changed the request. For example, a route may
-// have rewritten the path, and behind a waypoint the client identity is that of
-// the waypoint.
+// ToRequestAsReceived returns the client's request q as the proxy p sees it.
+// Earlier proxies may have changed the request. For example, a route may have
+// rewritten the path, and behind a waypoint the client identity is that of the
+// waypoint.
 func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port

@@ -62,7 +62,7 @@ type Header struct{ Name, Value string }
 
 const spiffePrefix = "spiffe://"
 
-// placeholderDestination is used as the destination address if only the port is
+// dummyDestinationIP is used as the destination address if only the port is
 // known, so that conditions on the port can be evaluated. It is in TEST-NET-1
 // (RFC 5737), which no policy should refer to.
 var dummyDestinationIP = netip.MustParseAddr("192.0.2.1")

@@ -131,8 +131,9 @@ func joinReasons(parts []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// reasonNameAndValues returns the attribute name, actual value and expected
-// value of r in policy terms. The values of sensitive headers are redacted.
+// describeAttributeGotAndWant returns the attribute name, actual value and
+// expected value of r in policy terms. The values of sensitive headers are
+// redacted.
 func describeAttributeGotAndWant(r *authz.Reason) (name, got, wanted string) {
 	name = AttributeName(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {

@@ -183,7 +183,7 @@ func splitColumnName(column string) []string {
 	return strings.Split(strings.TrimSuffix(strings.ReplaceAll(column, `"`, ""), ".keyword"), ".")
 }
 
-// setNestedValue stores value in object under the nested keys in path.
+// setMapValueAtKeyPath stores value in object under the nested keys in path.
 func setMapValueAtKeyPath(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)

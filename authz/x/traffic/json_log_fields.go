@@ -74,8 +74,8 @@ type jsonKeyMapping struct {
 type jsonFieldMapper struct {
 	fieldsByName         map[string]jsonKeyMapping // by normalized key
 	displayNameByJSONKey map[string]string         // key in the log to field name, for display
-	// longestStringInLastJSONObject is the longest string value in the most
-	// recently parsed object.
+	// longestValueInLastObject is the longest string value in the most recently
+	// parsed object.
 	longestValueInLastObject string
 }
 

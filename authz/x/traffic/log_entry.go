@@ -32,7 +32,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A RequestAttributeMask is a bit set of request attributes that policies can
+// A RequestAttributeBitSet is a bit set of request attributes that policies can
 // match on.
 type RequestAttributeBitSet uint16
 
@@ -51,7 +51,7 @@ const (
 	attributeNeverLogged // tokens, other headers and metadata
 )
 
-// fieldDisplayNames holds the user-facing name of each RequestAttributeMask
+// fieldDisplayNames holds the user-facing name of each RequestAttributeBitSet
 // bit, in bit order.
 var fieldDisplayNames = []string{
 	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
@@ -90,11 +90,11 @@ type LogEntry struct {
 	// that summarizes metrics.
 	destinationNamespace string
 	destinationWorkload  istio.Object
-	// loggedAtWaypoint is true if ServiceHost was taken from a waypoint's
-	// route, which may have sent the request to a different Service than the
-	// one that was called.
+	// serviceHostIsFromWaypointRoute is true if ServiceHost was taken from a
+	// waypoint's route, which may have sent the request to a different Service
+	// than the one that was called.
 	serviceHostIsFromWaypointRoute bool
-	// isFromDestinationSidecarOrZtunnel is true if the entry was logged by the
+	// loggedByDestinationProxy is true if the entry was logged by the
 	// destination's sidecar or ztunnel.
 	loggedByDestinationProxy bool
 	// loggedByClientProxy is true if the entry was logged by the client's

@@ -198,7 +198,7 @@ func (r *LogReader) processLine(name string, number int, raw []byte, tooLong boo
 	}
 }
 
-// countNonEntryLine counts a line that is not a log entry, either as a line of
+// countSkippedLine counts a line that is not a log entry, either as a line of
 // the proxy's own log or as unparsed.
 func (r *LogReader) countSkippedLine(text string) {
 	if isProxyLogLine(text) {

@@ -346,9 +346,9 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	}
 }
 
-// TestScannerTrafficIsNotAllowed verifies that the pages that a scanner
-// requests are not collapsed into a wildcard path, even if the scanner runs
-// repeatedly.
+// TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule verifies that the
+// pages that a scanner requests are not collapsed into a wildcard path, even if
+// the scanner runs repeatedly.
 func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
 	var s traffic.PolicyGenerator
 	add := func(path string, times int) {

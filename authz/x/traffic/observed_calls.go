@@ -37,7 +37,7 @@ func (p TimeRange) String() string {
 	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
 }
 
-// The values of [ClientDestinationPair.IstioReporterLabel], which are those of
+// The values of [ClientDestinationPair.MetricReporter], which are those of
 // Istio's reporter label.
 const (
 	ReporterWaypoint    = "waypoint"
@@ -64,8 +64,8 @@ type ClientDestinationPair struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-// An ObservedCall summarizes the traffic from one client to one destination,
-// according to Istio's Prometheus metrics.
+// An ObservedTrafficSummary summarizes the traffic from one client to one
+// destination, according to Istio's Prometheus metrics.
 type ObservedTrafficSummary struct {
 	ClientDestinationPair
 	// Denied is true if every request or connection was denied.
@@ -125,10 +125,10 @@ func isOutputOfObserveCommand(v map[string]any) bool {
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
 
-// readObservedCallsLine processes v, one decoded JSON line from the output of
-// "waypoint authz observe". If the line describes a call between services, it
-// is converted to a LogEntry and passed to onEntry. The result is the number of
-// valid lines read, 1 or 0.
+// parseLineFromObserveCommand processes v, one decoded JSON line from the
+// output of "waypoint authz observe". If the line describes a call between
+// services, it is converted to a LogEntry and passed to onEntry. The result is
+// the number of valid lines read, 1 or 0.
 func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*LogEntry)) int {
 	if v["format"] != ObservedCallsFormatID {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,
@@ -158,6 +158,6 @@ func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*
 	return r.emitEntry(line.ToLogEntry(), onEntry)
 }
 
-// MaxCallCount is the largest valid [ObservedCall.Count]. It keeps sums far
-// from overflowing.
+// MaxCallCount is the largest valid [ObservedTrafficSummary.Count]. It keeps
+// sums far from overflowing.
 const MaxCallCount = 1<<31 - 1

@@ -9,10 +9,10 @@ import (
 // have fewer Services.
 const maxTrackedServices = 100_000
 
-// setServiceHostBeforeRouting sets e.ServiceHost to the Service that the client
-// originally called. A waypoint logs the backend Service instead. That can be a
-// different Service if an HTTPRoute selects another backend, or empty if the
-// route responds directly.
+// restoreOriginallyCalledService sets e.ServiceHost to the Service that the
+// client originally called. A waypoint logs the backend Service instead. That
+// can be a different Service if an HTTPRoute selects another backend, or empty
+// if the route responds directly.
 //
 // The original Service is identified by the destination IP address, which
 // belongs to exactly one Service. The LogReader learns each Service's address

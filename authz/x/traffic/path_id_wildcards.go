@@ -34,9 +34,9 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// wildcardObviousIDsInPath replaces the path segments that look like IDs with
-// wildcards, so that /orders/123 becomes /orders/{*}. The result is used in
-// generated policies, where a wildcard allows any value.
+// replaceObviousIDsWithWildcards replaces the path segments that look like IDs
+// with wildcards, so that /orders/123 becomes /orders/{*}. The result is used
+// in generated policies, where a wildcard allows any value.
 //
 // The function is therefore more cautious than replaceIDsWithWildcards. It does
 // not replace file names such as 123.php. It also leaves single-segment paths

@@ -178,7 +178,7 @@ const (
 	firstSegmentWildcardThresholdFactor = 5 // multiplies the threshold
 )
 
-// wildcardHighCardinalitySegments merges logged paths that differ only in one
+// mergeSimilarPathsIntoWildcards merges logged paths that differ only in one
 // segment, if that segment has more than threshold distinct values. For
 // example, /users/ann, /users/bob and many more become /users/{*}. It returns
 // the request counts for the merged paths.
@@ -265,12 +265,12 @@ type GeneratedPolicy struct {
 	// policy for the pods admits. The policy's other rules are for clients that
 	// bypass the waypoint.
 	WaypointIdentity string `json:"waypoint,omitempty"`
-	// LacksPolicyForDirectPodAccess is true if the policy is enforced at a
-	// waypoint and no policy was generated for the pods, because the Service is
-	// not in the input.
+	// LeavesPodsUnprotected is true if the policy is enforced at a waypoint and
+	// no policy was generated for the pods, because the Service is not in the
+	// input.
 	LeavesPodsUnprotected bool `json:"podsOpen,omitempty"`
-	// OmittedRareRequests lists the infrequent requests that the rules do not
-	// allow, and AllowedRareRequests lists those that they do.
+	// RareRequestsNotAllowed lists the infrequent requests that the rules do
+	// not allow, and AllowedRareRequests lists those that they do.
 	RareRequestsNotAllowed []ObservedRequest `json:"rare,omitempty"`
 	AllowedRareRequests    []ObservedRequest `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
@@ -324,11 +324,11 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	return out
 }
 
-// maxRareRequestsPerClient limits how many different, rarely logged requests
-// from one client a generated policy will allow. If a client exceeds the limit,
-// the policy allows none of its rare requests. The limit separates legitimate
-// rare calls from probing. A batch job sends a few different requests, whereas
-// a vulnerability scanner sends hundreds.
+// maxRareRequestsToAllowPerClient limits how many different, rarely logged
+// requests from one client a generated policy will allow. If a client exceeds
+// the limit, the policy allows none of its rare requests. The limit separates
+// legitimate rare calls from probing. A batch job sends a few different
+// requests, whereas a vulnerability scanner sends hundreds.
 const maxRareRequestsToAllowPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
@@ -421,9 +421,10 @@ func compareRequestKeys(a, b observedRequestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
-// literalPathsByTemplate finds the overlaps between wildcard paths and exact
-// paths in the logged requests. For example, if the requests include /users/{*}
-// and /users/admin, the result maps "/users/{*}" to ["/users/admin"].
+// groupExactPathsByWildcardPath finds the overlaps between wildcard paths and
+// exact paths in the logged requests. For example, if the requests include
+// /users/{*} and /users/admin, the result maps "/users/{*}" to
+// ["/users/admin"].
 func groupExactPathsByWildcardPath(all map[observedRequestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide pathTemplateTrie

@@ -38,9 +38,9 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	}
 }
 
-// TestPolicyIsGeneratedForEnforcingProxy verifies that a policy is generated
-// for the proxy that will enforce it in the mesh, regardless of which proxy
-// wrote the log.
+// TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy verifies that a
+// policy is generated for the proxy that will enforce it in the mesh,
+// regardless of which proxy wrote the log.
 func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: " +
 		"{app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: " +

@@ -48,14 +48,14 @@ type Replayer struct {
 	TargetOptions  manifest.TargetOptions
 	DefaultPodMode istio.Mode // used if the input does not specify one
 	PathOptions    pathnorm.Options
-	// EvaluationAssumptions describes the assumptions that were made during
+	// AssumptionNotes describes the assumptions that were made during
 	// evaluation.
 	AssumptionNotes []string
 
 	evaluatorsByLoggedAttributes map[RequestAttributeBitSet]*incompleteLogEvaluator
 }
 
-// A worstAndBestCaseEvaluators evaluates logged requests for the worst and the
+// An incompleteLogEvaluator evaluates logged requests for the worst and the
 // best case. This is necessary because a log may lack attributes that policies
 // test, such as a header. The strict evaluator assumes that each such test
 // leads toward denying the request. The permissive evaluator assumes that it
@@ -71,9 +71,9 @@ type incompleteLogEvaluator struct {
 // mention more Services and clients than fit in memory.
 const maxCachedProxies = 10_000
 
-// EntryMayBeForSelectedService reports whether the log entry e may be a request
-// to the destination selected by p.TargetOptions. It returns false if the log
-// shows that another Service was called.
+// MayMatchServiceFilter reports whether the log entry e may be a request to the
+// destination selected by p.TargetOptions. It returns false if the log shows
+// that another Service was called.
 func (p *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
 	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
@@ -186,10 +186,10 @@ func (p *Replayer) addNote(text string) {
 	}
 }
 
-// evaluatorsForLogFields returns two policy evaluators for log entries that
-// contain only the request attributes in loggedFields. Where a policy tests a
-// missing attribute, one evaluator assumes the result that favors denying the
-// request, and the other the result that favors allowing it.
+// getEvaluatorForLoggedAttributes returns two policy evaluators for log entries
+// that contain only the request attributes in loggedFields. Where a policy
+// tests a missing attribute, one evaluator assumes the result that favors
+// denying the request, and the other the result that favors allowing it.
 func (p *Replayer) getEvaluatorForLoggedAttributes(loggedFields RequestAttributeBitSet) *incompleteLogEvaluator {
 	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
 		return j
@@ -224,11 +224,11 @@ func (p *Replayer) getEvaluatorForLoggedAttributes(loggedFields RequestAttribute
 	return j
 }
 
-// attributesLoggedOrInvisibleToProxy returns the request attributes that do not
-// have to be guessed when a log entry is evaluated at the proxy p. These are
-// the attributes in loggedFields, and those that p cannot see and that
-// therefore do not matter, such as the path at a ztunnel. The port counts as
-// known only if p.Port is set.
+// knownOrIrrelevantAttributes returns the request attributes that do not have
+// to be guessed when a log entry is evaluated at the proxy p. These are the
+// attributes in loggedFields, and those that p cannot see and that therefore do
+// not matter, such as the path at a ztunnel. The port counts as known only if
+// p.Port is set.
 func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttributeBitSet) RequestAttributeBitSet {
 	if p.Port != 0 {
 		loggedFields |= Port
@@ -254,7 +254,7 @@ func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttribu
 	return loggedFields
 }
 
-// mergeIntoSingleDecision derives one decision from the worst-case and
+// mergeStrictAndPermissiveResults derives one decision from the worst-case and
 // best-case evaluations of a logged request. In strictResult, attributes
 // missing from the log were assumed to lead toward denial. In permissiveResult,
 // they were assumed to lead toward allowing the request. Each slice has one

@@ -26,8 +26,8 @@ type ReplayReport struct {
 	// "" counts requests to which no policy applies, or that are allowed only
 	// because no DENY policy matches.
 	AllowedCountByRule map[string]int `json:"allowedBy"`
-	// RequestsBeyondGroupLimit counts the requests that are not in Groups
-	// because the limit of 1,000 groups was reached.
+	// UngroupedRequestCount counts the requests that are not in Groups because
+	// the limit of 1,000 groups was reached.
 	UngroupedRequestCount int `json:"more,omitempty"`
 
 	groupsByKey map[requestGroupKey]*SimilarRequestGroup
@@ -66,7 +66,7 @@ type requestGroupKey struct {
 	// Path is the request path, with numbers and other identifiers replaced by
 	// {*}.
 	Path string `json:"path,omitempty"`
-	// DecidingPolicyRule is the deciding rule. It is empty if no rule matches.
+	// MatchedRuleName is the deciding rule. It is empty if no rule matches.
 	MatchedRuleName string `json:"by,omitempty"`
 }
 

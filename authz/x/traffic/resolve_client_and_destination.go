@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// ResolveIdentity fills in a missing client identity from the Pod in set that
-// has the client's address. It reports whether it did so.
+// FillClientIdentityFromPodIP fills in a missing client identity from the Pod
+// in set that has the client's address. It reports whether it did so.
 func (e *LogEntry) FillClientIdentityFromPodIP(set *manifest.Set) bool {
 	if set == nil || e.AttributesPresentInLog&Identity != 0 || e.AttributesPresentInLog&SourceIP == 0 {
 		return false
@@ -72,7 +72,7 @@ func (e *LogEntry) HasClientIdentity(principal string) bool {
 func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
 
 // ClientIdentifiedByIPWarning is the warning to show if
-// [LogEntry.ResolveIdentity] supplied an identity.
+// [LogEntry.FillClientIdentityFromPodIP] supplied an identity.
 const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a " +
 	"reused address " +
 	"can result in the wrong identity"

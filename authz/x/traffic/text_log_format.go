@@ -47,7 +47,7 @@ type TextLogFormat struct {
 	separatorLiterals []string // before each field, and after the last
 	fields            []logField
 	fieldMaxLengths   []int // Envoy's truncation length; 0 for none
-	// untrustedHeaderFieldIndex is the index of the field that holds a
+	// indexOfClientControlledField is the index of the field that holds a
 	// client-controlled header and so can contain anything, including quotes.
 	// It is -1 if there is no such field.
 	indexOfClientControlledField int

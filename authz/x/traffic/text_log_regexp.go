@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// anyTextExpr matches a value that may contain spaces, such as a date or a
-// certificate subject. Formats often leave such values unquoted, so the line
-// must be parsed by the syntax of its other fields.
+// nonGreedyAnyTextRegexp matches a value that may contain spaces, such as a
+// date or a certificate subject. Formats often leave such values unquoted, so
+// the line must be parsed by the syntax of its other fields.
 
 const nonGreedyAnyTextRegexp = `.*?`
 
-// operatorWithSpacesPattern matches the names of operators whose values may
+// multiWordLogOperatorRegexp matches the names of operators whose values may
 // contain spaces.
 var multiWordLogOperatorRegexp = regexp.MustCompile(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)

@@ -45,11 +45,11 @@ func rewritePoliciesForUnloggedAttributes(
 	return out, missing
 }
 
-// bestCaseAssumesConditionMatches returns the best-case result for a policy
+// matchFavorsAllowingRequest returns the best-case result for a policy
 // condition on an attribute that the log lacks. The best case is the one that
 // favors allowing the request. The result is true (a match) for the action
-// ALLOW, and false for all other actions. worstCaseAssumesConditionMatches
-// returns the opposite.
+// ALLOW, and false for all other actions. matchFavorsDenyingRequest returns the
+// opposite.
 func matchFavorsAllowingRequest(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
@@ -89,9 +89,9 @@ type unloggedConditionRemover struct {
 	preferDenyWhenUnknown                    bool
 }
 
-// shouldDropConditionOnAttribute reports whether a policy condition on the
-// request attribute f must be removed, because the log does not contain f. As a
-// side effect, it records f in a.unloggedAttributesUsed if the log lacks it.
+// shouldRemoveCondition reports whether a policy condition on the request
+// attribute f must be removed, because the log does not contain f. As a side
+// effect, it records f in a.unloggedAttributesUsed if the log lacks it.
 func (a *unloggedConditionRemover) shouldRemoveCondition(f RequestAttributeBitSet) bool {
 	if a.loggedAttributes&f != 0 {
 		return false
@@ -103,11 +103,10 @@ func (a *unloggedConditionRemover) shouldRemoveCondition(f RequestAttributeBitSe
 	return !a.preferDenyWhenUnknown || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
-// dropConditionsOnMissingFields modifies the policy rule r so that it tests
-// only attributes that the log contains. Conditions on other attributes are
-// removed. If a.treatMissingFieldsAsMatching is false, those conditions count
-// as failed. dropConditionsOnMissingFields returns false if, as a result, the
-// rule can no longer match.
+// removeFromRule modifies the policy rule r so that it tests only attributes
+// that the log contains. Conditions on other attributes are removed. If
+// a.assumeUnloggedConditionsMatch is false, those conditions count as failed.
+// removeFromRule returns false if, as a result, the rule can no longer match.
 func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
@@ -146,12 +145,12 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 	return !dropped || a.assumeUnloggedConditionsMatch
 }
 
-// clearRuleFieldsMissingFromLog sets to nil each list in all that tests an
+// removeFromSourceOrOperation sets to nil each list in all that tests an
 // attribute missing from the log. The lists are the fields of one "from" or
 // "to" entry of a rule, such as hosts and paths.
 //
 // It returns false if the entry can no longer match. That happens if a list was
-// cleared and a.treatMissingFieldsAsMatching is false.
+// cleared and a.assumeUnloggedConditionsMatch is false.
 func (a *unloggedConditionRemover) removeFromSourceOrOperation(all []ruleFieldPointer) bool {
 	ok := true
 	for _, l := range all {

@@ -20,10 +20,10 @@ func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 	return func(name string) string { s, _ := values[name].(string); return s }, true
 }
 
-// findZtunnelObject finds a ztunnel log entry in the JSON object v, in which a
-// collector may have nested it. It returns a function that looks up the entry's
-// fields by name, or nil if there is no entry. Log stores may convert dotted
-// names to nested objects, or replace the dots with underscores.
+// findZtunnelLogEntryInJSON finds a ztunnel log entry in the JSON object v, in
+// which a collector may have nested it. It returns a function that looks up the
+// entry's fields by name, or nil if there is no entry. Log stores may convert
+// dotted names to nested objects, or replace the dots with underscores.
 func findZtunnelLogEntryInJSON(v map[string]any, depth int) func(string) string {
 	if _, ok := v["direction"]; ok {
 		field := func(name string) string {

@@ -66,8 +66,8 @@ func candidateValues(
 	return dedupeCandidates(out)
 }
 
-// collectValuesAndNotValues returns all values of the given constraints, with
-// the positive values first.
+// collectIncludedAndExcludedValues returns all values of the given constraints,
+// with the positive values first.
 func collectIncludedAndExcludedValues(constraints []dnf.AttributeConstraint) []string {
 	var out []string
 	for _, t := range constraints {
@@ -109,10 +109,10 @@ func matchingAndNearMissValues(
 	return stringCandidates(append(plain, edges...)...)
 }
 
-// maxPrefixSuffixPatternsToCombine limits the test values that are built to
-// match two policy patterns at the same time. For example, "a*" and "*b" yield
-// the value "ab". At most this many prefix patterns are paired with at most
-// this many suffix patterns.
+// maxWildcardPatternsToPair limits the test values that are built to match two
+// policy patterns at the same time. For example, "a*" and "*b" yield the value
+// "ab". At most this many prefix patterns are paired with at most this many
+// suffix patterns.
 const maxWildcardPatternsToPair = 20
 
 // literalPrefixesAndSuffixes returns the literal parts of the prefix patterns
@@ -177,7 +177,7 @@ func hostVariants(h string) []string {
 	return []string{h + ":80", h + ":8080", h + ".", "www." + h}
 }
 
-// equivalentAndChildURLPaths returns variations of the URL path p for testing
+// generatePathBypassVariants returns variations of the URL path p for testing
 // whether a policy can be bypassed. Some servers treat them as p itself or as a
 // path under p. For /a, examples are /a/, //a, /x/../a and /a;v=1.
 func generatePathBypassVariants(p string) []string {

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// An attributeTestValue is a value that the test request generator tries for
-// one request attribute, such as a path. Most attributes use only stringValue.
-// Tokens, claims and metadata can use the other fields.
+// A candidateAttributeValue is a value that the test request generator tries
+// for one request attribute, such as a path. Most attributes use only
+// stringValue. Tokens, claims and metadata can use the other fields.
 type candidateAttributeValue struct {
 	stringValue     string
 	attributeAbsent bool

@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowRulesTriedPerNonAllowRule is the number of ALLOW rules that the
-// request generator pairs thoroughly with each DENY or other non-ALLOW rule.
+// maxAllowRulesToPairWithDenyRule is the number of ALLOW rules that the request
+// generator pairs thoroughly with each DENY or other non-ALLOW rule.
 //
 // A DENY rule only changes the decision for requests that an ALLOW rule also
 // matches, so test requests must match both rules. For the first pairs, up to
@@ -22,7 +22,7 @@ const maxAllowRulesToPairWithDenyRule = 8
 // thousands of rules.
 const maxRuleEvaluations = 1_500_000
 
-// budgetCostOfOverlappingTwoRules is the estimated number of rule evaluations
+// estimatedEvaluationsPerRulePair is the estimated number of rule evaluations
 // needed to build a test request that matches two given rules. Each attempt is
 // charged this amount against the generator's limit, maxRuleEvaluations.
 const estimatedEvaluationsPerRulePair = 10
@@ -85,8 +85,8 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPoli
 	return q, true
 }
 
-// testValuesAcceptedByAllRules returns the test values of the request attribute
-// d that all of the given policy rules accept. It returns nil if there are no
+// findValuesMatchingAllRules returns the test values of the request attribute d
+// that all of the given policy rules accept. It returns nil if there are no
 // such values or if no rule tests d.
 func (s *requestGenerator) findValuesMatchingAllRules(
 	d dnf.RequestAttribute, alternatives []*compiledPolicyRule,
@@ -112,9 +112,9 @@ func (s *requestGenerator) findValuesMatchingAllRules(
 	return out
 }
 
-// baseRequestsForRule returns a few test requests that match the policy rule p.
-// The generator later creates variations of them. The argument base is a
-// request that is already known to match p, and is always the last result.
+// buildSeedRequestsForRule returns a few test requests that match the policy
+// rule p. The generator later creates variations of them. The argument base is
+// a request that is already known to match p, and is always the last result.
 //
 // The other results are requests whose decision depends on p, if any can be
 // found. If p is an ALLOW rule, one request matches no other rule, and one
@@ -154,9 +154,9 @@ func (p *compiledPolicyRule) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// mutateToAvoidRules returns a variant of the test request q that matches the
-// rules in mustMatch but avoids other rules. The callback shouldAvoid selects
-// the rules that must not match.
+// mutateRequestToMissOtherRules returns a variant of the test request q that
+// matches the rules in mustMatch but avoids other rules. The callback
+// shouldAvoid selects the rules that must not match.
 //
 // A change that avoids one rule can make another rule match, so the function
 // repeats for up to three rounds. It returns false if it does not succeed.
@@ -183,7 +183,7 @@ func (s *requestGenerator) mutateRequestToMissOtherRules(
 	return q, false
 }
 
-// consumeRuleEvaluationBudget records that the generator is evaluating one more
+// tryCountRuleEvaluation records that the generator is evaluating one more
 // request against a rule. It returns false if the limit maxRuleEvaluations has
 // been reached.
 func (s *requestGenerator) tryCountRuleEvaluation() bool {
@@ -287,7 +287,7 @@ func (s *requestGenerator) addRequestsVaryingOneAttribute(
 	}
 }
 
-// addRequestsMatchingTwoRules generates one test request for every two policy
+// addRequestForEachRulePair generates one test request for every two policy
 // rules that can match the same request. The generated request matches both
 // rules.
 func (s *requestGenerator) addRequestForEachRulePair() {
@@ -311,7 +311,7 @@ func (s *requestGenerator) addRequestForEachRulePair() {
 	}
 }
 
-// mixValuesFromDifferentRules adds test requests that combine values from
+// addRequestsMixingRuleValues adds test requests that combine values from
 // different policy rules, such as one rule's client with another rule's path.
 //
 // baseQueries[i] holds requests that match rule i. The function copies the

@@ -79,10 +79,10 @@ rules:
   - {key: "experimental.envoy.filters.http.x[k]", values: ["[v]"]}
 `
 
-// TestEveryClauseKindIsCovered generates test requests for a policy that uses
-// every kind of AuthorizationPolicy field. Each combination of "from" and "to"
-// entries must get a request that matches it. Each field, such as paths or
-// notPaths, must get a request that violates only that field.
+// TestGeneratedRequestsCoverEveryPolicyField generates test requests for a
+// policy that uses every kind of AuthorizationPolicy field. Each combination of
+// "from" and "to" entries must get a request that matches it. Each field, such
+// as paths or notPaths, must get a request that violates only that field.
 func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 	p := parsePolicies(t, policyYAMLUsingAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})

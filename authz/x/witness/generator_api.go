@@ -45,13 +45,13 @@ const DefaultMaxRequests = 100_000
 
 // Options configures [Generate].
 type Options struct {
-	// PolicyCompileSettings determines how policies are compiled: it supplies
+	// MeshAndProtocolSettings determines how policies are compiled: it supplies
 	// the trust domains, and its TCP field selects connections instead of
 	// requests. Its objects are ignored, because all given policies are used.
 	MeshAndProtocolSettings istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
-	// DefaultRequestAttributes provides the request attributes that no policy
+	// RequestTemplate provides the request attributes that no policy
 	// constrains, such as the host and port of the service. If it lacks a
 	// method or a path, or an identity that policies need, a value is
 	// generated.
@@ -80,8 +80,8 @@ type GeneratedRequests struct {
 // exercise.
 type PolicyRuleCoverage struct {
 	TotalRuleBranches int `json:"alternatives"`
-	// MatchedAlternativeCount is the number of alternatives for which a
-	// matching request was generated.
+	// MatchedRuleBranches is the number of alternatives for which a matching
+	// request was generated.
 	MatchedRuleBranches int `json:"matched"`
 	// ClauseCount is the number of positive and negative value lists in the
 	// alternatives. Isolated is the number of clauses for which a request was

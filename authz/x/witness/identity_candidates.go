@@ -14,11 +14,10 @@ func (i spiffeIdentity) String() string {
 	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.serviceAccount
 }
 
-// maxTestValuesPerSPIFFEIDSegment limits the client identities that are
-// generated for test requests. The generator combines at most this many trust
-// domains, namespaces and service accounts with one another. Other values still
-// get tested, because every rule is also tried with the identities that it
-// names.
+// maxCandidatesPerSPIFFEIDPart limits the client identities that are generated
+// for test requests. The generator combines at most this many trust domains,
+// namespaces and service accounts with one another. Other values still get
+// tested, because every rule is also tried with the identities that it names.
 const maxCandidatesPerSPIFFEIDPart = 6
 
 // identityCandidates returns the client identities to try: the principals in
@@ -89,7 +88,7 @@ func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain strin
 	return append(out, candidateAttributeValue{attributeAbsent: true}) // no identity
 }
 
-// constraintNamesAndValues flattens the policy fields in constraints into pairs
+// flattenToFieldValuePairs flattens the policy fields in constraints into pairs
 // of a field name and a value, such as ("namespaces", "shop"). The required
 // values of all fields are listed first, followed by the excluded values from
 // fields such as notNamespaces.

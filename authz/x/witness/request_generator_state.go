@@ -43,8 +43,8 @@ type compiledPolicyRule struct {
 	attributeMatchers []*singleAttributeMatcher
 }
 
-// A ruleAttributeMatcher tests one request attribute against the fields of one
-// policy rule. For example, it tests the path against the rule's paths and
+// A singleAttributeMatcher tests one request attribute against the fields of
+// one policy rule. For example, it tests the path against the rule's paths and
 // notPaths. It also holds candidate values of the attribute for generating test
 // requests.
 type singleAttributeMatcher struct {
@@ -54,7 +54,8 @@ type singleAttributeMatcher struct {
 	candidateValues     []candidateAttributeValue // derived from the constraints' constants
 	matchingTestValues  []candidateAttributeValue // the candidates that match
 	numIncludedValues   int                       // number of positive values
-	matchResultCache    map[string]bool           // match results by attributeTestValue.dedupeKey
+	// Match results by candidateAttributeValue.dedupeKey.
+	matchResultCache map[string]bool
 }
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
@@ -94,8 +95,8 @@ func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGe
 	return s, nil
 }
 
-// applicableConstraints returns the conditions of the rule alternative a that
-// the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
+// constraintsProxyCanEvaluate returns the conditions of the rule alternative a
+// that the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.
 func (s *requestGenerator) constraintsProxyCanEvaluate(a *dnf.ExpandedRule) ([]dnf.AttributeConstraint, bool) {
@@ -121,9 +122,9 @@ func (s *requestGenerator) primaryTrustDomain() string {
 }
 
 // setDefaults builds s.defaultQuery, the template for all generated test
-// requests, from Options.DefaultRequestAttributes. An HTTP request defaults to
-// "GET /". If policies test the client identity, host, port or an IP address
-// and the options leave it unset, setDefaults fills in a dummy value.
+// requests, from Options.RequestTemplate. An HTTP request defaults to "GET /".
+// If policies test the client identity, host, port or an IP address and the
+// options leave it unset, setDefaults fills in a dummy value.
 func (s *requestGenerator) setDefaults() {
 	q := s.options.RequestTemplate
 	q.IsTCPConnection = s.options.MeshAndProtocolSettings.TCP
@@ -236,7 +237,7 @@ func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v
 	return s.queryMatches(m, &q)
 }
 
-// ruleAcceptsTestValue reports whether the test value v satisfies x, the
+// candidateValueMatchesRule reports whether the test value v satisfies x, the
 // conditions that one rule places on a request attribute. The result is cached.
 func (s *requestGenerator) candidateValueMatchesRule(x *singleAttributeMatcher, v candidateAttributeValue) bool {
 	ok, known := x.matchResultCache[v.dedupeKey]

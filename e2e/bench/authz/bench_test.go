@@ -50,7 +50,7 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 	return engineCache[key]
 }
 
-// buildLargeExactMatchRBACOnce returns ExactMatchRBAC(10_000), which it builds
+// getCachedRBACWith10kPolicies returns ExactMatchRBAC(10_000), which it builds
 // only once.
 var getCachedRBACWith10kPolicies = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 

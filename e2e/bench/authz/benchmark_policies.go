@@ -13,7 +13,7 @@ import (
 // PolicyCounts lists the numbers of policies at which the engines are compared.
 var PolicyCounts = []int{1, 1_000, 10_000}
 
-// An EngineNeutralAllowRule is a policy that all engines can express. It allows
+// A PortableAllowRule is a policy that all engines can express. It allows
 // Principal to use Method on paths that begin with PathPrefix.
 type PortableAllowRule struct{ Name, Method, PathPrefix, Principal string }
 
@@ -41,8 +41,8 @@ type Request struct{ Method, Path, Principal string }
 // worst case for evaluating the policies one by one.
 var RequestAllowedOnlyByLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
-// ExpectedAllowedByRequest returns a set of requests and, for each, whether
-// every engine must allow it under GenerateRules(n).
+// RequestsWithExpectedDecisions returns a set of requests and, for each,
+// whether every engine must allow it under GenerateRules(n).
 func RequestsWithExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{

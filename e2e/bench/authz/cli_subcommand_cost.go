@@ -40,7 +40,7 @@ type CLIBenchmarkCase struct {
 // directory, in bytes.
 const lintMemoryLimitBytes = 500e6
 
-// Subcommands lists the subcommands that read large directories.
+// CLISubcommandsToBenchmark lists the subcommands that read large directories.
 var CLISubcommandsToBenchmark = []CLIBenchmarkCase{
 	{
 		"check", []string{"DIR", "--for", sampleService, "--source", sampleClientPrincipal, "--path", "/cart"},
@@ -73,9 +73,9 @@ type CommandResourceUsage struct {
 }
 
 // MeasureSubcommands generates a directory with n policies and measures each of
-// [Subcommands] on it, using the waypoint binary at binaryPath. The argument
-// rounds is the number of runs per subcommand. It returns the time and memory
-// of each run, keyed by subcommand name.
+// [CLISubcommandsToBenchmark] on it, using the waypoint binary at binaryPath.
+// The argument rounds is the number of runs per subcommand. It returns the time
+// and memory of each run, keyed by subcommand name.
 func MeasureSubcommands(
 	ctx context.Context, binaryPath string, n, rounds int,
 ) (runs map[string][]CommandResourceUsage, err error) {

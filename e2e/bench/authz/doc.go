@@ -4,9 +4,9 @@
 // inherits their dependencies.
 //
 // All engines get the same rules and the same requests ([Rules],
-// [ExpectedAllowedByRequest]), and they must agree on the decisions before they
-// are measured. The command cmd/bench-authz runs the measurements and writes
-// the report. Run it with "make bench-authz".
+// [RequestsWithExpectedDecisions]), and they must agree on the decisions before
+// they are measured. The command cmd/bench-authz runs the measurements and
+// writes the report. Run it with "make bench-authz".
 //
 // The result for a library is the CPU time of one decision, measured with go
 // test -bench and getrusage. It includes garbage collection and the conversion

@@ -13,8 +13,8 @@
 //
 // A tunnel that begins with the HTTP/2 preface carries HTTP/2, which supports
 // GET / and gRPC (see http2.go). A tunnel whose first byte is 0 is echoed (see
-// echo.go). The backend is not a general-purpose server: it resets the tunnel
-// on any other request.
+// tcp_echo.go). The backend is not a general-purpose server: it resets the
+// tunnel on any other request.
 package backend
 
 import (
@@ -39,9 +39,9 @@ import (
 // DefaultBodyLength is the length of the default response body, in bytes.
 const DefaultBodyLength = 500
 
-// H2Options returns the HTTP/2 options that ztunnel's HBONE server was observed
-// to use. The reset limit is effectively disabled. A stream beyond the
-// concurrency limit gets REFUSED_STREAM and counts as a reset, ztunnel
+// ZtunnelHTTP2Options returns the HTTP/2 options that ztunnel's HBONE server
+// was observed to use. The reset limit is effectively disabled. A stream beyond
+// the concurrency limit gets REFUSED_STREAM and counts as a reset, ztunnel
 // tolerates any number of those, and Envoy sends many in a burst before it has
 // received the SETTINGS frame.
 func ZtunnelHTTP2Options() h2.Options {

@@ -69,7 +69,7 @@ type Conn struct {
 	hpackDecoder                *hpack.Decoder
 	decodedHeaders              []hpack.HeaderField
 	headersUsingHPACKTable      *PreencodedHeaders
-	numHeaderBlocksInHPACKTable int // number of hpackIndexedHeaderBlocks already sent
+	numHeaderBlocksInHPACKTable int // number of headersUsingHPACKTable already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -151,8 +151,8 @@ func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	c.writeBuf = appendFrame(c.writeBuf, typ, flags, stream, p)
 }
 
-// releaseBlockedFrames moves blocked frames to the write buffer, as far as the
-// peer's window allows.
+// queueFramesThatFitSendWindow moves blocked frames to the write buffer, as far
+// as the peer's window allows.
 func (c *Conn) queueFramesThatFitSendWindow() {
 	at := 0
 	for at < len(c.flowControlBlockedFrames) {

@@ -142,8 +142,9 @@ func (a *grpcStyleServer) reply(stream uint32) {
 	a.conn.QueueHeaders(stream, a.encodedResponseHeaders, 1, true)
 }
 
-// TestServerAgainstXNet runs the server against the x/net/http2 client, with
-// many concurrent responses that together exceed a 64 KiB connection window.
+// TestServerWorksWithGoHTTP2Client runs the server against the x/net/http2
+// client, with many concurrent responses that together exceed a 64 KiB
+// connection window.
 func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 	client, server := tcpPair(t)
 	a := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),

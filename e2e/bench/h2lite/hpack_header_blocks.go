@@ -6,7 +6,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// HeaderBlocks holds HPACK-encoded header blocks, in the order in which a
+// PreencodedHeaders holds HPACK-encoded header blocks, in the order in which a
 // connection first sends them. It is immutable, so connections can share it.
 type PreencodedHeaders struct {
 	firstUseEncodings, repeatUseEncodings, unindexedEncodings [][]byte
@@ -41,8 +41,8 @@ func encodeBlock(b *bytes.Buffer, enc *hpack.Encoder, list []hpack.HeaderField, 
 }
 
 // encodedBlock returns the encoding of block i of h that matches the state of
-// c's dynamic table. Only the first HeaderBlocks sent on c uses the dynamic
-// table.
+// c's dynamic table. Only the first PreencodedHeaders sent on c uses the
+// dynamic table.
 func (c *Conn) encodedBlock(h *PreencodedHeaders, i int) []byte {
 	if c.headersUsingHPACKTable == nil {
 		c.headersUsingHPACKTable = h

@@ -49,7 +49,7 @@ func h2Options() h2.Options {
 	}
 }
 
-// Conn is an HBONE connection.
+// HBONEConn is an HBONE connection.
 type HBONEConn struct {
 	target          Target
 	h2Conn          *h2.Conn

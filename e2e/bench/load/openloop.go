@@ -63,8 +63,9 @@ func openLoop(
 	return run.runWarmupAndMeasurement(ctx, w)
 }
 
-// sleepInKernel blocks the calling thread for d. The Go runtime's timers have
-// only epoll's millisecond resolution when the process is otherwise idle.
+// sleepWithHighResolution blocks the calling thread for d. The Go runtime's
+// timers have only epoll's millisecond resolution when the process is otherwise
+// idle.
 func sleepWithHighResolution(d time.Duration) {
 	ts := unix.NsecToTimespec(int64(d))
 	_ = unix.Nanosleep(&ts, nil) // a signal only shortens the sleep

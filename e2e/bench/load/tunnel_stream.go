@@ -17,9 +17,9 @@ type tunnelStream interface {
 	Reset(code message.ResetCode)
 }
 
-// grantWindowOnReadStream is a tunnelStream that grants HTTP/2 flow-control
-// credit only after the application has read the data, as ztunnel does. It is
-// used if [Target.GrantWindowOnRead] is set.
+// ztunnelLikeStream is a tunnelStream that grants HTTP/2 flow-control credit
+// only after the application has read the data, as ztunnel does. It is used if
+// [Target.GrantWindowOnRead] is set.
 type ztunnelLikeStream struct{ *hbonepeer.Stream }
 
 func (s ztunnelLikeStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }

@@ -56,7 +56,7 @@ func (l *LineCounter) PipeWriter() *os.File { return l.pipeWriter }
 // Count returns the number of lines read so far.
 func (l *LineCounter) Count() int64 { return l.count.Load() }
 
-// InitialOutput returns the first 8 KiB of the output.
+// FirstBytesReceived returns the first 8 KiB of the output.
 func (l *LineCounter) FirstBytesReceived() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -207,8 +207,8 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 	return c
 }
 
-// randomIstioPatternGenerator returns a function that generates values of kind
-// k in the forms that Istio's API allows: x, x*, *x or *.
+// newRandomPolicyValueFunc returns a function that generates values of kind k
+// in the forms that Istio's API allows: x, x*, *x or *.
 func (w Generator) newRandomPolicyValueFunc(k requestAttributeKind) func() string {
 	return func() string {
 		s := strings.Trim(w.randomNonEmptyWord(k), "*")

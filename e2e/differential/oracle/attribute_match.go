@@ -76,9 +76,10 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 
 const privateUseRuneBase = 0xe000
 
-// privateUseEscapeReplacer rewrites the non-ASCII escapes in generated regular
-// expressions, such as \x{e9}, to Unicode private-use characters. Those have no
-// upper or lower case, so Go's (?i) then folds only ASCII, as Envoy's RE2 does.
+// nonASCIIToCaselessReplacer rewrites the non-ASCII escapes in generated
+// regular expressions, such as \x{e9}, to Unicode private-use characters. Those
+// have no upper or lower case, so Go's (?i) then folds only ASCII, as Envoy's
+// RE2 does.
 var nonASCIIToCaselessReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 

@@ -22,8 +22,7 @@ type FilterChainPolicies struct {
 	// IsNetworkFilter reports whether the filters are network filters, which do
 	// not see HTTP attributes.
 	IsNetworkFilter bool
-	// GeneratorNameAndRandomSeed describes the generator and the seed that
-	// produced the set.
+	// GeneratedBy describes the generator and the seed that produced the set.
 	GeneratedBy string
 }
 
@@ -98,15 +97,16 @@ type RBACFilterChainResult struct {
 // Result and ShadowResult are "allowed" or "denied". They are empty if the
 // filter has no such rules or the request did not reach it. MatchedPolicy and
 // ShadowPolicy are empty if no policy matched. Any field is also empty if Envoy
-// does not expose its value; see [RBACFilterChainResult.ClearFieldsEnvoyOmits].
+// does not expose its value; see
+// [RBACFilterChainResult.ClearFieldsNotObservableInEnvoy].
 type FilterOutcome struct {
 	MatchedPolicy, Result      string
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearFieldsEnvoyOmits clears the fields of a that cannot be observed in a
-// real Envoy, so that a can be compared with Envoy's outcome. The argument
-// lastFilterIndex is the index of the last RBAC filter that ran.
+// ClearFieldsNotObservableInEnvoy clears the fields of a that cannot be
+// observed in a real Envoy, so that a can be compared with Envoy's outcome. The
+// argument lastFilterIndex is the index of the last RBAC filter that ran.
 //
 // For network filters, it clears the results of the enforced rules, because
 // Envoy does not record them. For a denied HTTP request, it clears all results

@@ -196,8 +196,8 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 	}}
 }
 
-// setPeerAddressFilterStateConfig returns a rule that stores the client's
-// address in filter state, as istiod configures for the HBONE listener.
+// newRuleToStoreClientAddress returns a rule that stores the client's address
+// in filter state, as istiod configures for the HBONE listener.
 func newRuleToStoreClientAddress() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",

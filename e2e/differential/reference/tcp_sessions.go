@@ -31,9 +31,9 @@ type TCPSession struct {
 	Request *pair.Request
 }
 
-// firstSourcePortSelectingPolicySet is the first of the source ports with which
-// a TCP test session selects its policy set. Envoy chooses the filter chain by
-// the source port in the PROXY protocol header. That port is available for this
+// sourcePortOfFirstPolicySet is the first of the source ports with which a TCP
+// test session selects its policy set. Envoy chooses the filter chain by the
+// source port in the PROXY protocol header. That port is available for this
 // purpose because no policy can match on it.
 const sourcePortOfFirstPolicySet = 1000
 

@@ -119,8 +119,8 @@ func PrometheusServerImage() (runner.Image, error) {
 	})
 }
 
-// withSharedLibraries returns the container image i with the shared libraries
-// that its executables need added to it.
+// addSharedLibrariesToImage returns the container image i with the shared
+// libraries that its executables need added to it.
 func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
 	files := maps.Clone(i.HostFileByImagePath)
 	for path, file := range i.HostFileByImagePath {

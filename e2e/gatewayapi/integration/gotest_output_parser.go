@@ -46,9 +46,9 @@ func (r *TestOutputParser) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Outcomes returns the outcome of each top-level test. A test that passes
-// although all of its subtests were skipped is reported as skipped, because
-// Istio skips the cases that the mesh cannot run.
+// OutcomesByTestName returns the outcome of each top-level test. A test that
+// passes although all of its subtests were skipped is reported as skipped,
+// because Istio skips the cases that the mesh cannot run.
 func (r *TestOutputParser) OutcomesByTestName() map[string]string {
 	hasSubtests := map[string]bool{} // tests and subtests that have subtests
 	for name := range r.outcomeByTest {

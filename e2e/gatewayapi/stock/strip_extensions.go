@@ -78,8 +78,8 @@ func stripExtensionsInAny(packed *anypb.Any) error {
 	return err
 }
 
-// filterRequiresIstioEnvoyBuild reports whether the protobuf message m
-// configures a filter that exists only in Istio's build of Envoy.
+// isIstioOnlyEnvoyFilter reports whether the protobuf message m configures a
+// filter that exists only in Istio's build of Envoy.
 func isIstioOnlyEnvoyFilter(m protoreflect.Message) bool {
 	f := m.Descriptor().Fields().ByName("typed_config")
 	if f == nil || !m.Has(f) {

@@ -28,7 +28,7 @@ type delaySample struct {
 	estimatedRequestDelay time.Duration // estimated delay for a whole request
 }
 
-// schedulingDelaysPerRequest is the number of scheduling delays in one request:
+// schedulerWakeupsPerRequest is the number of scheduling delays in one request:
 // the client, the proxy and the pod, in both directions.
 const schedulerWakeupsPerRequest = 6
 
@@ -84,9 +84,9 @@ func (m *Monitor) probe(c net.Conn) error {
 	return err
 }
 
-// sleep sleeps for probeInterval and records how much longer than that the
-// sleep took. The monitor is asleep nearly all the time, so a stall of the
-// whole process usually appears as a late wake-up.
+// sleepAndRecordWakeupDelay sleeps for probeInterval and records how much
+// longer than that the sleep took. The monitor is asleep nearly all the time,
+// so a stall of the whole process usually appears as a late wake-up.
 func (m *Monitor) sleepAndRecordWakeupDelay() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()

@@ -108,7 +108,7 @@ func (p *process) Log() string {
 	return string(text)
 }
 
-// Terminate implements [GracefulTerminator] by sending SIGTERM.
+// Terminate implements [ProxyWithGracefulShutdown] by sending SIGTERM.
 func (p *process) Terminate(ctx context.Context) error {
 	p.exitRequested = true
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {

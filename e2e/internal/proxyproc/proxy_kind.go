@@ -60,7 +60,7 @@ type Proxy interface {
 	Stop() error
 }
 
-// A GracefulTerminator is a [Proxy] that supports graceful shutdown.
+// A ProxyWithGracefulShutdown is a [Proxy] that supports graceful shutdown.
 type ProxyWithGracefulShutdown interface {
 	// Terminate sends SIGTERM, as Kubernetes does, and waits for the process to
 	// exit. It returns an error unless the process exits cleanly. The caller
@@ -98,13 +98,13 @@ type ProxyKind struct {
 	// IsEnvoy reports whether the proxy is Envoy, which lacks Istio's
 	// extensions.
 	IsEnvoy bool
-	// IsRelay reports whether the proxy copies bytes without parsing them. A
-	// relay enforces no policy and does not resolve service addresses, so a
-	// client must send CONNECT for the pod's address.
+	// OnlyCopiesBytes reports whether the proxy copies bytes without parsing
+	// them. A relay enforces no policy and does not resolve service addresses,
+	// so a client must send CONNECT for the pod's address.
 	OnlyCopiesBytes bool
-	// UnsupportedSetupReason returns the reason why the proxy does not support
-	// a setup, or "" if it does. If UnsupportedSetupReason is nil, all setups
-	// are supported.
+	// ExplainIfSetupUnsupported returns the reason why the proxy does not
+	// support a setup, or "" if it does. If ExplainIfSetupUnsupported is nil,
+	// all setups are supported.
 	ExplainIfSetupUnsupported func(ProxySetup) string
 }
 

@@ -19,11 +19,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestEnvoyAllowsAndDeniesRequests verifies that Envoy has the behavior that
-// all benchmarked proxies must share for a comparison to be valid. Allowed
-// requests get status 200, denied requests get Envoy's 403 response, and large
-// bodies arrive complete. The authorization policy must also work for HTTP/2
-// and plain TCP.
+// TestEnvoyProxiesAllowedRequestsAndReturns403ForDenied verifies that Envoy has
+// the behavior that all benchmarked proxies must share for a comparison to be
+// valid. Allowed requests get status 200, denied requests get Envoy's 403
+// response, and large bodies arrive complete. The authorization policy must
+// also work for HTTP/2 and plain TCP.
 func TestEnvoyProxiesAllowedRequestsAndReturns403ForDenied(t *testing.T) {
 	checkAllProtocols(t, proxyproc.Envoy(""))
 }

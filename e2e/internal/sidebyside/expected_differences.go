@@ -52,7 +52,7 @@ func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 	return all
 }
 
-// MatchAndMarkSeen reports whether the given difference between Envoy and
+// MarkSeenIfExpected reports whether the given difference between Envoy and
 // gowaypoint is an expected one. It marks the matching entries as seen, for
 // [ExpectedDifferences.CheckAllSeen].
 func (d *ExpectedDifferences) MarkSeenIfExpected(caseName, key, envoyValue, waypointValue string) bool {

@@ -103,7 +103,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// ResetTunnelWhenHandlerReturns makes the pod reset the tunnel, instead of
+// ResetTunnelInsteadOfClosing makes the pod reset the tunnel, instead of
 // closing it normally, when the application returns.
 func (c *Conn) ResetTunnelInsteadOfClosing() { c.shouldResetTunnelOnClose = true }
 

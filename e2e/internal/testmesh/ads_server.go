@@ -79,7 +79,7 @@ type ControlPlane struct {
 	unackedResponseCount atomic.Int64
 }
 
-// A xdsResourcesOfOneType holds the resources of one type in insertion order.
+// An orderedXDSResources holds the resources of one type in insertion order.
 type orderedXDSResources struct {
 	resources   []*discoveryv3.Resource
 	indexByName map[string]int

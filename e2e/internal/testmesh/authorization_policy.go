@@ -19,7 +19,7 @@ type AllowPolicyOptions struct {
 	// UsePathTemplates gives the non-matching policies path templates that
 	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
 	// narrow these down, so they must be evaluated one by one. A path such as
-	// [PathAlmostMatchingAllTemplates] partially matches each of them.
+	// [NearMissPathForURITemplates] partially matches each of them.
 	UsePathTemplates bool
 	// MatchPrincipal makes the rules match the client's identity in addition to
 	// the method.
@@ -84,7 +84,7 @@ func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) [
 	return json.Marshal(jsonObject{"policies": policies})
 }
 
-// PathAlmostMatchingAllTemplates is a request path that partially matches each
+// NearMissPathForURITemplates is a request path that partially matches each
 // path template that [AllowPolicyOptions.UsePathTemplates] generates, but fully
 // matches none.
 const NearMissPathForURITemplates = "/shop/cart-items/7"

@@ -28,8 +28,8 @@ type MultiServiceWaypointConfig struct {
 	ServiceCount int
 	// PodAddr returns the address of a service's only pod.
 	PodAddr func(service int) netip.Addr
-	// ForStockEnvoy omits the extensions that a stock Envoy does not support;
-	// see [EnvoyBootstrap].
+	// OmitIstioExtensions omits the extensions that a stock Envoy does not
+	// support; see [EnvoyBootstrap].
 	OmitIstioExtensions bool
 }
 

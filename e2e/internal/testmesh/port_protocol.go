@@ -27,8 +27,9 @@ const (
 	TCP
 )
 
-// withProtocolInNames rewrites the filter chain and cluster names in the given
-// JSON-encoded xDS resources, so that the names contain the protocol p.
+// renameXDSResourcesForProtocol rewrites the filter chain and cluster names in
+// the given JSON-encoded xDS resources, so that the names contain the protocol
+// p.
 func (p PortProtocol) renameXDSResourcesForProtocol(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,
@@ -37,8 +38,8 @@ func (p PortProtocol) renameXDSResourcesForProtocol(resources string) string {
 	return resources
 }
 
-// applyToResources converts r from the resources that istiod sends for an HTTP
-// port to those that it sends for protocol p.
+// convertXDSResourcesFromHTTP converts r from the resources that istiod sends
+// for an HTTP port to those that it sends for protocol p.
 func (p PortProtocol) convertXDSResourcesFromHTTP(r *XDSResources, policy AllowPolicyOptions) error {
 	switch p {
 	case HTTP2:

@@ -14,7 +14,7 @@ import (
 // AuthorizationPolicy and PeerAuthentication resources for ztunnel.
 const PolicyTypeURL = "type.googleapis.com/istio.security.Authorization"
 
-// A ConnAttributes holds the attributes of a connection that L4 policies are
+// A ConnInfoForAuthz holds the attributes of a connection that L4 policies are
 // evaluated against.
 type ConnInfoForAuthz struct {
 	// Principal is the client's identity in the form
@@ -24,7 +24,7 @@ type ConnInfoForAuthz struct {
 	Destination netip.AddrPort
 }
 
-// An authorizedConn is an open connection that the policies allowed. It is
+// A connAllowedByPolicy is an open connection that the policies allowed. It is
 // rechecked after every configuration change.
 type connAllowedByPolicy struct {
 	ConnInfoForAuthz
@@ -132,7 +132,7 @@ func (c ConnInfoForAuthz) matchesAllConditions(m *security.Match) bool {
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }
 
-// A policyFieldMatchResult is the outcome of comparing one attribute of a
+// An attributeMatchResult is the outcome of comparing one attribute of a
 // connection, such as the client identity, with a pair of policy fields, such
 // as principals and notPrincipals.
 type attributeMatchResult int

@@ -45,9 +45,9 @@ func CaptureTraffic(node netip.Addr) error {
 		node, HBONEPort))
 }
 
-// capturePrefixIptablesRules is the iptables template that redirects outbound
-// TCP connections for one address prefix to OutboundPort, unless they have
-// RedirectBypassMark.
+// iptablesTemplateToRedirectCIDR is the iptables template that redirects
+// outbound TCP connections for one address prefix to OutboundPort, unless they
+// have RedirectBypassMark.
 const iptablesTemplateToRedirectCIDR = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
@@ -69,7 +69,7 @@ func restoreIptables(rules string) error {
 	return nil
 }
 
-// RedirectBypassingDialer returns a dialer whose connections carry
+// NewDialerThatBypassesIptables returns a dialer whose connections carry
 // [RedirectBypassMark] and are therefore not redirected.
 func NewDialerThatBypassesIptables() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
@@ -89,7 +89,7 @@ type Outbound struct {
 	Identity   *Identity
 	MeshConfig *MeshConfigStore
 	// Dial connects from the pod's network namespace and must bypass the
-	// redirection; see [RedirectBypassingDialer].
+	// redirection; see [NewDialerThatBypassesIptables].
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logf logs failed connections.
 	Logf func(format string, args ...any)

@@ -35,8 +35,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 var printDifferences = flag.Bool("differences", false,
 	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
-// failureLogOperators lists the format operators that describe how a request
-// failed. Log lines are matched to requests by the client's port.
+// logOperatorsDescribingFailures lists the format operators that describe how a
+// request failed. Log lines are matched to requests by the client's port.
 var logOperatorsDescribingFailures = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
 	"UPSTREAM_TRANSPORT_FAILURE_REASON",
@@ -501,7 +501,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 }
 
 // compareFaultLogs verifies that Envoy and gowaypoint logged the same values of
-// [failureLogOperators] for each failed request.
+// [logOperatorsDescribingFailures] for each failed request.
 func compareFaultLogs(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// requestSignalChannels synchronizes the test client with the faulty backend.
-// It maps strings to channels, which are closed to signal an event:
+// clientBackendSyncChannels synchronizes the test client with the faulty
+// backend. It maps strings to channels, which are closed to signal an event:
 //   - The key is a request's query string: the backend has started to hang.
 //   - The key is a request's path: the client has received the start of the
 //     response.

@@ -175,8 +175,8 @@ func (s *logService) storeLogEntry(name string, port any, m proto.Message) {
 	s.entries[fmt.Sprint(name, " ", port)] = fields
 }
 
-// allFaultsLogged reports whether each gRPC access logger of the proxy s has
-// delivered an entry for each of the given failed requests.
+// areAllFailedRequestsLogged reports whether each gRPC access logger of the
+// proxy s has delivered an entry for each of the given failed requests.
 func areAllFailedRequestsLogged(s *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
 	v, _ := logServiceByProxy.Load(s.Name)
 	service := v.(*logService)

@@ -53,8 +53,8 @@ func filterLogPath(s *sidebyside.ProxyUnderTest, i int) string {
 	return filepath.Join(s.TempDir, "filter"+strconv.Itoa(i))
 }
 
-// loggersWithFilters returns a logger for each of the [logFilters]. Each logs
-// only the client's port.
+// newAccessLoggerPerLogFilter returns a logger for each of the [logFilters].
+// Each logs only the client's port.
 func newAccessLoggerPerLogFilter(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), jsonObject{

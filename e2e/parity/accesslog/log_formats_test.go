@@ -35,10 +35,10 @@ func logPathForFormat(s *sidebyside.ProxyUnderTest, i int, omit bool) string {
 	return filepath.Join(s.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
-// logFormatLoggers returns Envoy file access log configurations for the test
-// formats in [logLineFormats]. Each format gets two loggers, one with
-// omit_empty_values and one without. The client's port is prepended to every
-// format.
+// newAccessLoggersForEachFormat returns Envoy file access log configurations
+// for the test formats in [logLineFormats]. Each format gets two loggers, one
+// with omit_empty_values and one without. The client's port is prepended to
+// every format.
 func newAccessLoggersForEachFormat(s *sidebyside.ProxyUnderTest) (all []any) {
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {

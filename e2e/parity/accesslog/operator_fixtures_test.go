@@ -61,7 +61,7 @@ func regexpReplacer(pairs ...string) func(string) string {
 	}
 }
 
-// fixtureKeyForUnlistedRequests marks the default entry in the golden file
+// goldenFileDefaultEntryKey marks the default entry in the golden file
 // [operatorFixtureFile]. For each access log operator, that file lists request
 // names and their expected output. The entry with this name applies to all
 // requests that are not listed.
@@ -165,8 +165,8 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 // writeRequestsGroupedByValue writes the golden file lines for one access log
 // operator to b. The map values holds the operator's output for each request
 // name. Requests with the same output share one line, in the form "name1 name2:
-// output". For Envoy's most common output, [fixtureKeyForUnlistedRequests]
-// replaces the list of names.
+// output". For Envoy's most common output, [goldenFileDefaultEntryKey] replaces
+// the list of names.
 func writeRequestsGroupedByValue(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}

@@ -37,8 +37,8 @@ type filterCase struct {
 	// UseGoogleGRPC makes the filter address the ext_proc server with
 	// google_grpc instead of a cluster.
 	UseGoogleGRPC bool `json:"direct"`
-	// ResponsesByPhase holds the ext_proc server's response for each processing
-	// phase. See [extProcServer.Process].
+	// ExtProcResponsesByPhase holds the ext_proc server's response for each
+	// processing phase. See [extProcServer.Process].
 	ExtProcResponsesByPhase jsonObject `json:"says"`
 	// Requests have the form "header=value ... METHOD /path body". Each is sent
 	// over HTTP/1.1 and HTTP/2, and the backend echoes it.

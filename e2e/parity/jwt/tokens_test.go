@@ -29,7 +29,7 @@ type tokenSpec struct {
 	Alg    string            `json:"alg"`
 	Claims string            `json:"claims"`
 	Header map[string]string `json:"header"`
-	// SignWithJWKSAsHMACSecret signs the token with HS256, using the public
+	// UsePublicKeyAsHMACSecret signs the token with HS256, using the public
 	// JWKS as the secret.
 	UsePublicKeyAsHMACSecret bool `json:"secret"`
 	// HeaderAlgOverride, if set, is the algorithm to put in the header of a

@@ -87,8 +87,8 @@ func serveScriptHTTPCall(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// luaExpressionCases returns a case for each expression in the Lua filter's
-// testdata/language.txt.
+// loadLuaExpressionTestCases returns a case for each expression in the Lua
+// filter's testdata/language.txt.
 func loadLuaExpressionTestCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {

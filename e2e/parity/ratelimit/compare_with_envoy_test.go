@@ -160,8 +160,8 @@ func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
 
 func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-// echoAddedHeaders is a pod application that responds with the request headers
-// that the rate limit filters added.
+// echoRateLimitRequestHeaders is a pod application that responds with the
+// request headers that the rate limit filters added.
 func echoRateLimitRequestHeaders(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""

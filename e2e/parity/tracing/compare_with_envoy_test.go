@@ -128,7 +128,7 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.ProxyUnderTe
 	return found
 }
 
-// hasLowRandomSampling reports whether c randomly samples less than 1% of
+// samplesUnderOnePercent reports whether c randomly samples less than 1% of
 // requests.
 func samplesUnderOnePercent(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 

@@ -10,7 +10,7 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// A policyRuleListField is a field of an AuthorizationPolicy rule that holds a
+// A listValuedRuleField is a field of an AuthorizationPolicy rule that holds a
 // list of values.
 type listValuedRuleField struct {
 	// path is the field's path relative to the rule, such as

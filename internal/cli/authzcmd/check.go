@@ -195,7 +195,7 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	}
 }
 
-// printCustomAuditAndDryRunMatches writes the outcomes of the CUSTOM, AUDIT and
+// printResultsOfOtherPolicyActions writes the outcomes of the CUSTOM, AUDIT and
 // dry-run policies in r.
 func printResultsOfOtherPolicyActions(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {

@@ -78,9 +78,9 @@ func decisionFromProxies(r *checkResult) string {
 	return out
 }
 
-// runForCheckResult runs a command and returns its decoded JSON output and its
-// exit code. If the command fails with an input error, the result is the zero
-// value.
+// runCommandAndDecodeCheckResult runs a command and returns its decoded JSON
+// output and its exit code. If the command fails with an input error, the
+// result is the zero value.
 func runCommandAndDecodeCheckResult(t *testing.T, args []string) (*checkResult, int) {
 	t.Helper()
 	var out bytes.Buffer

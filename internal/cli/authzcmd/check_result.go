@@ -44,7 +44,7 @@ type checkResult struct {
 	Request           requestInfo   `json:"request"`
 	Warnings          []string      `json:"warnings,omitempty"`
 	Notes             []string      `json:"notes,omitempty"`
-	// SkippedInput is the relevant input that could not be evaluated.
+	// SkippedManifestFiles is the relevant input that could not be evaluated.
 	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 	// DecidingProxy is the proxy that makes the decision. It is nil if that is
 	// the waypoint named in Target.
@@ -63,11 +63,11 @@ type checkResult struct {
 	WherePoliciesAreEnforced []policyEnforcementReport `json:"enforcement,omitempty"`
 }
 
-// decisionWhenManifestsInsufficient is the authorization decision that is
-// reported when the manifests are not enough to choose between ALLOW and DENY.
+// undeterminedDecisionLabel is the authorization decision that is reported when
+// the manifests are not enough to choose between ALLOW and DENY.
 const undeterminedDecisionLabel = "DEPENDS"
 
-// An evaluatingProxyID identifies a proxy that evaluates the request.
+// A proxySummary identifies a proxy that evaluates the request.
 type proxySummary struct {
 	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
 	// Name is the name of the gateway, or of the workload that the ztunnel or
@@ -76,9 +76,9 @@ type proxySummary struct {
 	ClientIdentity string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
-// An authzDecisionWithCondition is an authorization decision that applies only
-// under a stated condition. It is used when the manifests are not enough to
-// determine whether that condition is true.
+// A conditionalDecision is an authorization decision that applies only under a
+// stated condition. It is used when the manifests are not enough to determine
+// whether that condition is true.
 type conditionalDecision struct {
 	AppliesWhen                string        `json:"when"` // the case in which Decision applies
 	Decision                   string        `json:"verdict"`
@@ -163,9 +163,9 @@ type requestInfo struct {
 	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// A resultOfPoliciesWithAction is the result of evaluating all policies that
-// have one action, such as DENY or ALLOW. Results are listed in the order in
-// which a waypoint evaluates the actions.
+// A policyActionResult is the result of evaluating all policies that have one
+// action, such as DENY or ALLOW. Results are listed in the order in which a
+// waypoint evaluates the actions.
 type policyActionResult struct {
 	Action            string       `json:"action"`
 	ExtensionProvider string       `json:"provider,omitempty"`
@@ -173,7 +173,7 @@ type policyActionResult struct {
 	Outcome           string       `json:"outcome"`
 	ReachedByRequest  bool         `json:"reached"`
 	RuleResults       []ruleResult `json:"policies"`
-	// OmittedRuleCount is the number of rules that --nearest leaves out of
+	// NumRulesNotShown is the number of rules that --nearest leaves out of
 	// Policies.
 	NumRulesNotShown int `json:"omitted,omitempty"`
 }
@@ -243,7 +243,7 @@ func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action
 	return p
 }
 
-// attributeTextForRulelessPolicy is used in the explanation for a policy that
+// placeholderForPolicyWithoutRules is used in the explanation for a policy that
 // has no rules and therefore matches nothing. An explanation normally names the
 // request attribute that did not match, such as the path. This text is stored
 // in ruleConditionExplanation.Attribute instead.
@@ -253,8 +253,8 @@ const placeholderForPolicyWithoutRules = "the number of rules"
 // that has no rules.
 const noRulesMessage = "the policy has no rules"
 
-// allowsNothing reports whether p is the result for a policy without rules. It
-// returns false if p is nil.
+// isForPolicyWithoutRules reports whether p is the result for a policy without
+// rules. It returns false if p is nil.
 func (p *ruleResult) isForPolicyWithoutRules() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == placeholderForPolicyWithoutRules
 }

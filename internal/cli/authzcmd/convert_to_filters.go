@@ -121,7 +121,7 @@ type convertedChain struct {
 	// not apply to the target.
 	InapplicablePolicies []string `json:"skipped,omitempty"`
 	Notes                []string `json:"notes,omitempty"`
-	// UnconvertedInputFiles is the relevant input that could not be converted.
+	// SkippedManifestFiles is the relevant input that could not be converted.
 	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
 }
 

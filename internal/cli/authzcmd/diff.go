@@ -26,9 +26,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A diffCmdState holds the flags and state of one run of "waypoint authz diff".
-// In its two-element arrays, index 0 is the old input and index 1 is the new
-// input.
+// A diffCommandRunner holds the flags and state of one run of "waypoint authz
+// diff". In its two-element arrays, index 0 is the old input and index 1 is the
+// new input.
 type diffCommandRunner struct {
 	inputFlags
 	targetFlags
@@ -97,9 +97,9 @@ invalid or a change could not be compared.`,
 	return c
 }
 
-// A targetDiff holds the authorization decisions that differ between the old
-// and the new policies, for a group of Services or workloads to which the same
-// policies apply.
+// A changedDecisionsForServices holds the authorization decisions that differ
+// between the old and the new policies, for a group of Services or workloads to
+// which the same policies apply.
 type changedDecisionsForServices struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
@@ -481,9 +481,9 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 	return out, nil
 }
 
-// A destinationPolicyFingerprint summarizes the old and the new policies of one
-// Service or workload for one protocol. Targets with the same fingerprint have
-// the same decision changes, so they are compared only once. See
+// A policyComparisonKey summarizes the old and the new policies of one Service
+// or workload for one protocol. Targets with the same fingerprint have the same
+// decision changes, so they are compared only once. See
 // [policydiff.DestinationPolicyFingerprint].
 type policyComparisonKey struct {
 	targetName, fingerprint string
@@ -542,10 +542,10 @@ func (r *diffCommandRunner) servicePorts(name string, tcp bool) []uint16 {
 	return out
 }
 
-// protocolsToCompare returns the values of the TCP option with which the diff
-// must evaluate the named destination. The result is {false} for HTTP only and
-// {true} for TCP only. It is {false, true} for a Service that has both HTTP and
-// TCP ports.
+// tcpOptionValuesForTarget returns the values of the TCP option with which the
+// diff must evaluate the named destination. The result is {false} for HTTP only
+// and {true} for TCP only. It is {false, true} for a Service that has both HTTP
+// and TCP ports.
 func (r *diffCommandRunner) tcpOptionValuesForTarget(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:

@@ -70,9 +70,10 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 	}
 }
 
-// notComparedNotes returns a message for each part of the input whose effect
-// the diff does not show. These are targets and files that were not evaluated,
-// policies that apply to no compared target, and RequestAuthentications.
+// describeInputMissingFromDiff returns a message for each part of the input
+// whose effect the diff does not show. These are targets and files that were
+// not evaluated, policies that apply to no compared target, and
+// RequestAuthentications.
 func (r *diffCommandRunner) describeInputMissingFromDiff(found []*changedDecisionsForServices) []string {
 	compared := map[string]bool{}
 	for _, d := range found {

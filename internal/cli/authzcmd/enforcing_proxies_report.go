@@ -152,16 +152,16 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown.printOneLinePerMissingResource(w, title)
 }
 
-// policiesWithUnknownProxy collects the policies for which the manifests are
-// too incomplete to show which proxies enforce them. The policies are grouped
-// by the missing resource, so that one message can cover all policies with the
+// unresolvedPolicyGroups collects the policies for which the manifests are too
+// incomplete to show which proxies enforce them. The policies are grouped by
+// the missing resource, so that one message can cover all policies with the
 // same cause.
 type unresolvedPolicyGroups struct {
 	missingResourcesInOrder      []string
 	policyNamesByMissingResource map[string][]string
 }
 
-// addIfManifestsAreMissing adds the policy in e to q if no enforcing proxy was
+// addPolicyIfProxyIsUnknown adds the policy in e to q if no enforcing proxy was
 // found for it and some relevant resources are missing from the manifests. It
 // returns true if it added the policy. A policy with misconfiguration warnings
 // is never added, because it needs an individual report.
@@ -180,9 +180,9 @@ func (q *unresolvedPolicyGroups) addPolicyIfProxyIsUnknown(e *policyEnforcementR
 	return true
 }
 
-// printByMissingResource prints one line for each resource that is missing from
-// the manifests. Each line names a few of the policies whose enforcing proxies
-// cannot be determined without that resource.
+// printOneLinePerMissingResource prints one line for each resource that is
+// missing from the manifests. Each line names a few of the policies whose
+// enforcing proxies cannot be determined without that resource.
 func (q *unresolvedPolicyGroups) printOneLinePerMissingResource(w io.Writer, title string) {
 	for _, cause := range q.missingResourcesInOrder {
 		names := q.policyNamesByMissingResource[cause]

@@ -24,16 +24,16 @@ type proxyDecision struct {
 	proxy *proxypath.Proxy
 }
 
-// A decisionAlongProxyPath is the result of evaluating a request along one
-// sequence of proxies. It includes every proxy on the path, even those after a
-// denial, which the request would not reach.
+// A proxyChainResult is the result of evaluating a request along one sequence
+// of proxies. It includes every proxy on the path, even those after a denial,
+// which the request would not reach.
 type proxyChainResult struct {
 	appliesWhenText string
-	// appliesToOnlySomePods is true if this is one of several paths that all
-	// exist, each for different pods.
+	// isForSubsetOfPods is true if this is one of several paths that all exist,
+	// each for different pods.
 	isForSubsetOfPods bool
 	proxyDecisions    []*proxyDecision
-	// decidingProxyIndex is the index in proxies of the proxy that makes the
+	// indexOfFinalDecision is the index in proxies of the proxy that makes the
 	// decision.
 	indexOfFinalDecision int
 }
@@ -104,8 +104,8 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	return mergeDecisions(all, decision == proxypath.DependsOnProxyPath), all, nil
 }
 
-// gatewayRewriteNotes returns notes for the user about gateway routes to
-// destination that would rewrite the request's path or host. Each note gives
+// describeURLRewritesAtGateways returns notes for the user about gateway routes
+// to destination that would rewrite the request's path or host. Each note gives
 // the authorization decision for the rewritten request.
 //
 // There are no notes if the user specified a client. If that client is such a
@@ -178,7 +178,7 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 	return "", err
 }
 
-// fillFromEvaluationResult converts evaluated, the result of checking the
+// populateFromProxyResult converts evaluated, the result of checking the
 // request at one proxy, to the output of "authz check" and stores it in the
 // receiver. The output describes the request and whether the proxy allows,
 // denies or rejects it.

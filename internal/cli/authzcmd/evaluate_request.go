@@ -28,7 +28,7 @@ type checkCmdState struct {
 	requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
-	// explainedRuleLimitIsSet is true if the user passed --nearest, which then
+	// userLimitedRulesShown is true if the user passed --nearest, which then
 	// also limits actions with few rules.
 	userLimitedRulesShown bool
 	manifests             *manifest.Set
@@ -150,8 +150,8 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChain
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
 
-// newResultWithoutDecision returns a result in which the target, the notes and
-// the warnings are set, but not the decision.
+// newUndecidedResult returns a result in which the target, the notes and the
+// warnings are set, but not the decision.
 func (q *checkCmdState) newUndecidedResult() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
@@ -316,8 +316,8 @@ func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
 	return i
 }
 
-// fillDecision copies the filter chain's decision from the explanation x into
-// the result out, along with the policies that caused it.
+// copyDecisionToResult copies the filter chain's decision from the explanation
+// x into the result out, along with the policies that caused it.
 func (s *proxyAuthzConfig) copyDecisionToResult(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
@@ -405,8 +405,8 @@ func (s *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation)
 	}
 }
 
-// notesIfServiceLacksPort returns a note if the target is a Service in the
-// input that does not have the given port.
+// warningsForUnknownServicePort returns a note if the target is a Service in
+// the input that does not have the given port.
 func (s *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
 	if _, known := s.manifests.FindServicePort(s.target.Object, port); known {
 		return nil

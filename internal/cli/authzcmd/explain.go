@@ -115,8 +115,8 @@ func (a *proxyDecision) explainPolicyActions() error {
 	return nil
 }
 
-// perProxyResultsForJSON returns the result at each proxy on the path, for the
-// JSON output.
+// toJSONProxyResults returns the result at each proxy on the path, for the JSON
+// output.
 func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxyDecisions {
@@ -134,7 +134,7 @@ func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 	return out
 }
 
-// ruleResultsForRBACFilter converts the explanation for one RBAC filter,
+// explainRulesOfRBACFilter converts the explanation for one RBAC filter,
 // x.Stages[i], to rule-by-rule results for display. It returns up to two
 // elements. The first covers the filter's dry-run or CUSTOM rules, and the
 // second covers its enforced rules. An element is omitted if the filter has no

@@ -19,8 +19,8 @@ type inputFlags struct {
 	files           []string
 	namespace       string
 	excludePatterns []string
-	// matchedExcludePatterns lists the patterns in excludePatterns that matched
-	// at least one file or directory.
+	// excludePatternsThatMatched lists the patterns in excludePatterns that
+	// matched at least one file or directory.
 	excludePatternsThatMatched []string
 	verbose                    bool
 	// quiet suppresses the warnings about skipped files, for commands that
@@ -146,9 +146,9 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadManifestsRejectUnusedExcludes reads the manifests that the flags select,
-// and returns an error if an --exclude pattern matched no file. It is for
-// commands that read only one set of manifests.
+// loadManifestsAndCheckExcludes reads the manifests that the flags select, and
+// returns an error if an --exclude pattern matched no file. It is for commands
+// that read only one set of manifests.
 func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {

@@ -151,8 +151,8 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	return out, nil
 }
 
-// isSkippedPolicyFinding reports whether the lint finding f is about policies
-// that could not be evaluated and were therefore skipped.
+// isFindingAboutSkippedPolicy reports whether the lint finding f is about
+// policies that could not be evaluated and were therefore skipped.
 func isFindingAboutSkippedPolicy(f lint.Finding) bool {
 	return f.RuleID == lint.SkippedInputRuleID && f.Severity == lint.Error
 }

@@ -40,7 +40,7 @@ type proxyAuthzConfig struct {
 	noProxyEvaluatesRequest bool
 }
 
-// proxyConfigSelectionFlags holds the flags that select the proxy configuration
+// flagsForSelectingProxy holds the flags that select the proxy configuration
 // against which a request is evaluated: the target, the filter chain, the path
 // normalization and the pods' data plane mode.
 type flagsForSelectingProxy struct {

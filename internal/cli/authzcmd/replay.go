@@ -277,8 +277,8 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 	}
 }
 
-// writeDryRun lists the decisions that enforcing the dry-run policies would
-// change.
+// printEffectOfDryRunPolicies lists the decisions that enforcing the dry-run
+// policies would change.
 func (r *replayResult) printEffectOfDryRunPolicies(w io.Writer) {
 	d := r.DryRunReport
 	if d == nil {

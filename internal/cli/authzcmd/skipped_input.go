@@ -17,8 +17,7 @@ import (
 // an entry of "unevaluatedManifestFiles" in the JSON output.
 type unevaluatedManifestFile struct {
 	manifest.SkippedManifest
-	// CouldChangeCommandResult is true if evaluating this file could change the
-	// result.
+	// MayAffectResult is true if evaluating this file could change the result.
 	MayAffectResult bool `json:"affectsResult"`
 	// DiffersBetweenOldAndNew is set by "waypoint authz diff" if the file
 	// differs between the old and the new input.
@@ -30,7 +29,7 @@ type unevaluatedManifestFile struct {
 // exits with code 2 if one of the files could affect the result.
 type unevaluatedManifestFiles []unevaluatedManifestFile
 
-// skippedInputFor returns the manifest files in set that could not be
+// listSkippedManifestFiles returns the manifest files in set that could not be
 // evaluated. It marks the files that could affect decisions for the given
 // targets, or for any policy if no target is given.
 func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) unevaluatedManifestFiles {
@@ -83,8 +82,8 @@ func (s unevaluatedManifestFiles) anyMayAffectResult() bool {
 	return len(s.filesAffectingResult()) > 0
 }
 
-// fileList returns the comma-separated names of the skipped files that could
-// affect the result.
+// joinRelevantFileNames returns the comma-separated names of the skipped files
+// that could affect the result.
 func (s unevaluatedManifestFiles) joinRelevantFileNames() string {
 	var names []string
 	for _, k := range s.filesAffectingResult() {
@@ -102,7 +101,7 @@ func (s unevaluatedManifestFiles) writeIncompleteNotice(w io.Writer, prefix stri
 	}
 }
 
-// errIfResultMayBeWrong returns an error if any of the manifest files that
+// errorIfAnyMayAffectResult returns an error if any of the manifest files that
 // could not be loaded might change the command's result. The error makes the
 // command exit with status 2.
 func (s unevaluatedManifestFiles) errorIfAnyMayAffectResult() error {

@@ -69,9 +69,9 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 	}
 }
 
-// TestReadyAndMigrateRejectSkippedInput verifies that ready and migrate fail
-// instead of printing a partial result, because acting on a partial result is
-// unsafe.
+// TestReadyAndMigrateCommandsFailIfManifestsWereSkipped verifies that ready and
+// migrate fail instead of printing a partial result, because acting on a
+// partial result is unsafe.
 func TestReadyAndMigrateCommandsFailIfManifestsWereSkipped(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())

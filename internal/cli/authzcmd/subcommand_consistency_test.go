@@ -111,10 +111,10 @@ func (m *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	}
 }
 
-// compareWithInProcessEnforcement verifies that package policyfile, which lets
-// a Go server enforce policies itself, makes the same decision as "authz
-// check". The comparison is possible only if the Service's pods have sidecars
-// and no waypoint. The result reports whether it was possible.
+// checkPolicyfilePackageAgrees verifies that package policyfile, which lets a
+// Go server enforce policies itself, makes the same decision as "authz check".
+// The comparison is possible only if the Service's pods have sidecars and no
+// waypoint. The result reports whether it was possible.
 func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.generatedRequest.TargetResource, "Service/shop/")
 	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
@@ -192,7 +192,7 @@ func (m *subcommandConsistencyCase) checkTestSubcommandAgrees() {
 	}
 }
 
-// compareWithAccessLogReplay checks that "authz replay" does not contradict
+// checkReplaySubcommandAgrees checks that "authz replay" does not contradict
 // "authz check" for the test case's request. It replays the access log line
 // that a proxy would write for the request. An unknown decision is acceptable,
 // because a log line lacks details such as tokens. The function returns false

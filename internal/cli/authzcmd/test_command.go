@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A testCmdState holds the flags and state of one run of "waypoint authz test".
+// A policyTestCommandRunner holds the flags and state of one run of "waypoint
+// authz test".
 type policyTestCommandRunner struct {
 	inputFlags
 	targetFlags
@@ -137,8 +138,9 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 	return nil
 }
 
-// caseTargets returns the Services and workloads to which the policy test cases
-// send requests. It returns nil if any of them cannot be determined.
+// findDestinationsOfTestCases returns the Services and workloads to which the
+// policy test cases send requests. It returns nil if any of them cannot be
+// determined.
 func (r *policyTestCommandRunner) findDestinationsOfTestCases(cases []policytest.Case) []istio.Object {
 	var targets []istio.Object
 	seen := map[string]bool{}

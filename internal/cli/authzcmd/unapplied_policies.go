@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// policySkippedForDifferentTarget reports whether a policy was skipped only
-// because it targets a different resource. The argument cause is the
-// explanation from [istio.Skipped]. The output has no note for such a policy.
+// skipReasonMeansOtherTarget reports whether a policy was skipped only because
+// it targets a different resource. The argument cause is the explanation from
+// [istio.Skipped]. The output has no note for such a policy.
 func skipReasonMeansOtherTarget(cause string) bool {
 	return slices.Contains([]string{policyTargetsOthersMessage, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
@@ -55,7 +55,7 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 	return out
 }
 
-// isPolicyEnforcedElsewhereOnPath reports whether a policy that one proxy
+// isPolicyEnforcedByAnotherProxy reports whether a policy that one proxy
 // ignores applies at another proxy on the request's possible routes. For
 // example, a waypoint ignores a selector-based policy that the destination's
 // ztunnel enforces. The argument k identifies the policy, s is the proxy that

@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-// TestUpdateResultsWaitsForLateReports covers a /tap event that names a
-// request's deciding policy but arrives after the response. UpdateResults must
-// wait for the event and return as soon as it arrives. It must stop waiting
-// after tapReportTimeout.
+// TestResultsWaitForTapEventThatArrivesAfterResponse covers a /tap event that
+// names a request's deciding policy but arrives after the response.
+// UpdateResults must wait for the event and return as soon as it arrives. It
+// must stop waiting after tapReportTimeout.
 func TestResultsWaitForTapEventThatArrivesAfterResponse(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration

@@ -7,15 +7,15 @@ import (
 )
 
 // GeneratedResourceNamePrefix is the name prefix of the Services and policies
-// that [PolicyMatrixManifests] generates.
+// that [GenerateTestPoliciesAndServices] generates.
 const GeneratedResourceNamePrefix = "conformance-"
 
-// A policyRuleTestingOneField is a named AuthorizationPolicy rule that
-// exercises one field with one match type.
+// A singleFieldTestRule is a named AuthorizationPolicy rule that exercises one
+// field with one match type.
 type singleFieldTestRule struct{ name, yaml string }
 
-// fromSourceRuleYAML returns the YAML of a rule with a single "from" field.
-// toOperationRuleYAML and whenConditionRuleYAML do the same for "to" and
+// buildSourceRuleYAML returns the YAML of a rule with a single "from" field.
+// buildOperationRuleYAML and buildConditionRuleYAML do the same for "to" and
 // "when".
 func buildSourceRuleYAML(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
@@ -90,9 +90,9 @@ func negatedPolicyFieldName(field string) string {
 	return "not" + strings.ToUpper(field[:1]) + field[1:]
 }
 
-// PolicyMatrixManifests returns manifests with Services and policies that
-// exercise every AuthorizationPolicy field and match type, for both ALLOW and
-// DENY, plus one policy that targets the Gateway.
+// GenerateTestPoliciesAndServices returns manifests with Services and policies
+// that exercise every AuthorizationPolicy field and match type, for both ALLOW
+// and DENY, plus one policy that targets the Gateway.
 //
 // The Services have no pods, so an allowed request gets a 503 and reaches no
 // application. They have only HTTP ports, because on a TCP port a missing

@@ -46,7 +46,7 @@ func summarizeByPolicyRule(results []Result) []*summaryRow {
 	return all
 }
 
-// CountOutcome returns the number of results whose outcome is o.
+// CountResultsWithOutcome returns the number of results whose outcome is o.
 func CountResultsWithOutcome(results []Result, o Outcome) (n int) {
 	for i := range results {
 		if results[i].Outcome == o {

@@ -362,7 +362,7 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 }
 
 // A candidateRequest is a generated test request that may be selected for
-// sending. Its allowOrDenyReasonKey is the same for all requests that are
+// sending. Its keyForGroupingByReason is the same for all requests that are
 // allowed or denied for the same reason.
 type candidateRequest struct {
 	Request
@@ -394,10 +394,10 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	return d, ""
 }
 
-// switchClientToRealServiceAccount changes the client identity of the test
-// request d from a made-up service account to one that exists in the cluster.
-// The new account must be allowed or denied for the same reason as the old one.
-// If there is no such account, it returns a reason to omit the request.
+// useRealServiceAccountAsClient changes the client identity of the test request
+// d from a made-up service account to one that exists in the cluster. The new
+// account must be allowed or denied for the same reason as the old one. If
+// there is no such account, it returns a reason to omit the request.
 func (j *serviceRequestPlanner) useRealServiceAccountAsClient(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {

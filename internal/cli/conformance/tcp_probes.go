@@ -23,9 +23,9 @@ import (
 // or if a connection that sends no data stays open. Otherwise, only the
 // waypoint's admin port can reveal the decision.
 
-// tunnelOpenTimeToCountAsAllowed is how long a tunnel must stay open to count
-// as allowed. A waypoint resets a denied tunnel within milliseconds, but the
-// network path to a cluster can add several hundred.
+// maxWaitForTCPDenial is how long a tunnel must stay open to count as allowed.
+// A waypoint resets a denied tunnel within milliseconds, but the network path
+// to a cluster can add several hundred.
 const maxWaitForTCPDenial = time.Second
 
 // maxConcurrentConns is the number of TCP connections that are watched at the
@@ -49,7 +49,7 @@ const (
 	connStayedOpen                    // until the client closed it
 )
 
-// probeConnection opens a TCP tunnel for r, sends payload, and returns how the
+// probeTCPTunnel opens a TCP tunnel for r, sends payload, and returns how the
 // connection ended.
 func (c *Client) probeTCPTunnel(ctx context.Context, r *Request, payload string) (connOutcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

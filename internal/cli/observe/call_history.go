@@ -61,7 +61,7 @@ type CallHistory struct {
 	countsByClientAndDestination map[traffic.ClientDestinationPair]*trafficStatsPerClientAndDest
 	// scrapedIntervalsByProxy records the steps in which Prometheus has a
 	// sample from a proxy. The key is the NAMESPACE/NAME of the proxy's
-	// Deployment, or proxyNameForAllZtunnels for all ztunnels.
+	// Deployment, or sharedZtunnelProxyName for all ztunnels.
 	scrapedIntervalsByProxy map[string]timeIntervalSet
 }
 
@@ -291,7 +291,8 @@ func (h *CallHistory) summarizeTrafficAndMissingData() {
 	h.PeriodsWithoutMetrics = h.findPeriodsWithoutMetrics(scraped, 0)
 }
 
-// scrapeGaps returns the time periods in which Prometheus has no sample.
+// findPeriodsWithoutMetrics returns the time periods in which Prometheus has no
+// sample.
 //
 // The observed time range is divided into equal intervals, the steps of a range
 // query. scraped[i] is true if interval i has a sample. Intervals before the

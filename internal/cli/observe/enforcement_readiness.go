@@ -48,22 +48,22 @@ type NotReadyReason struct {
 	Message  string `json:"message"`
 }
 
-// A SafeToEnforceCheck evaluates policies against the calls in a [CallHistory]
-// to determine whether they are safe to enforce.
+// A PolicyReadinessChecker evaluates policies against the calls in a
+// [CallHistory] to determine whether they are safe to enforce.
 type PolicyReadinessChecker struct {
 	// PolicyReplayer are the policies to evaluate. They must not have dry-run
-	// annotations; see [MakeDryRunPoliciesEnforced].
+	// annotations; see [RemoveDryRunAnnotations].
 	PolicyReplayer *traffic.Replayer
-	// MinTimeWithoutGapsOrNewCallers is how long the history must be free of
-	// gaps and new callers.
+	// RequiredStablePeriod is how long the history must be free of gaps and new
+	// callers.
 	RequiredStablePeriod time.Duration
 	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
 	// treated as potential callers.
 	IgnoreCronJobs []string
 }
 
-// MakeDryRunPoliciesEnforced removes the dry-run annotation from every policy
-// in set. It must be called before the policies are evaluated.
+// RemoveDryRunAnnotations removes the dry-run annotation from every policy in
+// set. It must be called before the policies are evaluated.
 func RemoveDryRunAnnotations(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
@@ -72,8 +72,8 @@ func RemoveDryRunAnnotations(set *manifest.Set) {
 	}
 }
 
-// NamespacesWhoseMetricsAreNeeded returns the namespaces whose metrics are
-// needed to run a [SafeToEnforceCheck] on the policies in set.
+// ListNamespacesToQuery returns the namespaces whose metrics are needed to run
+// a [PolicyReadinessChecker] on the policies in set.
 func ListNamespacesToQuery(set *manifest.Set) []string {
 	all := map[string]bool{}
 	for _, s := range set.Mesh.Services {
@@ -87,9 +87,8 @@ func ListNamespacesToQuery(set *manifest.Set) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// A destinationWithObservedCalls holds the observed calls to one Service or
-// workload, and the result of checking whether its policies are safe to
-// enforce.
+// A destinationReadiness holds the observed calls to one Service or workload,
+// and the result of checking whether its policies are safe to enforce.
 type destinationReadiness struct {
 	*ReadinessResult
 	destinationRef istio.Object
@@ -108,9 +107,9 @@ func (s *destinationReadiness) addNotReadyReason(kind, format string, args ...an
 	}
 }
 
-// CheckEachDestination checks, for each Service or workload that has a policy,
-// whether the calls in h show that its policies are safe to enforce. It also
-// returns the names of the destinations that have no policy.
+// CheckAllServicesAndWorkloads checks, for each Service or workload that has a
+// policy, whether the calls in h show that its policies are safe to enforce. It
+// also returns the names of the destinations that have no policy.
 func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(h *CallHistory) (results []ReadinessResult, unprotected []string) {
 	set := c.PolicyReplayer.Manifests
 	subjects := map[string]*destinationReadiness{}
@@ -171,7 +170,7 @@ func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(h *CallHistory) (r
 	return results, unprotected
 }
 
-// proxiesWithPoliciesFor returns the proxies on the paths to o that enforce at
+// findEnforcingProxies returns the proxies on the paths to o that enforce at
 // least one policy.
 func (c *PolicyReadinessChecker) findEnforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.PolicyReplayer.Manifests

@@ -41,7 +41,7 @@ type ServiceCompatibility struct {
 	Findings []IncompatibleSetting `json:"findings,omitempty"`
 }
 
-// A Finding is a setting that would not work as it does in Envoy.
+// An IncompatibleSetting is a setting that would not work as it does in Envoy.
 type IncompatibleSetting struct {
 	// FailsClosed is true if the requests that the setting applies to would be
 	// rejected. Otherwise they are served, with a noticeable difference.

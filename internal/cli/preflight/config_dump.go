@@ -33,16 +33,16 @@ const MaxDumpBytes = 1 << 30
 type ConfigDump struct {
 	Node      *corev3.Node
 	Resources config.Resources
-	// kubeObjectsByXDSResource lists the user's Kubernetes objects that istiod
-	// names in each resource or filter chain.
+	// sourceObjectsByXDSResource lists the user's Kubernetes objects that
+	// istiod names in each resource or filter chain.
 	sourceObjectsByXDSResource map[xdsResourceOrFilterChainID][]string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
 }
 
-// A resourceOrChainID identifies an xDS resource, or one filter chain of a
-// listener.
+// A xdsResourceOrFilterChainID identifies an xDS resource, or one filter chain
+// of a listener.
 type xdsResourceOrFilterChainID struct{ typeURL, name, filterChainName string }
 
 // A dumpSection is one element of a config_dump's "configs" list. It has the
@@ -181,7 +181,7 @@ func resourceName(m proto.Message) string {
 	return ""
 }
 
-// leadingTypeFieldPattern matches the "@type" key that precedes a resource's
+// jsonAtTypePrefixRegexp matches the "@type" key that precedes a resource's
 // fields in a config_dump.
 var jsonAtTypePrefixRegexp = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
@@ -264,7 +264,7 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 	return t, err
 }
 
-// recordOriginatingKubeObjects records the Kubernetes objects from which a
+// recordSourcesOfXDSResource records the Kubernetes objects from which a
 // resource was generated. For a listener, it records them per filter chain.
 func (d *ConfigDump) recordSourcesOfXDSResource(typeURL, name string, raw json.RawMessage) {
 	var l struct {

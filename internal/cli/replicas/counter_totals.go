@@ -12,9 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// counterSumsAcrossReplicas accumulates the increases of all replicas'
-// counters. A sum of their current values would decrease whenever a replica
-// exits.
+// totalsAcrossReplicas accumulates the increases of all replicas' counters. A
+// sum of their current values would decrease whenever a replica exits.
 type totalsAcrossReplicas struct {
 	startTime time.Time
 	// hasBaselineSample is set after the first sample of the initial replicas.
@@ -63,8 +62,8 @@ func counterIncrease(before, now uint64) uint64 {
 	return now - before
 }
 
-// addSnapshotDelta adds to the totals the amount by which one replica's
-// counters grew between an earlier and a later /top response.
+// addIncreaseBetweenSamples adds to the totals the amount by which one
+// replica's counters grew between an earlier and a later /top response.
 func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopEndpointResponse) {
 	if t.hasBaselineSample {
 		t.addRoutes(before, now)

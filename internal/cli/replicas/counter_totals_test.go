@@ -30,7 +30,8 @@ func TestTotalsAddHistograms(t *testing.T) {
 	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(1, 500, 9000))
 	totals.hasBaselineSample = true
 	totals.addIncreaseBetweenSamples(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
-	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000)) // A new pod.
+	// A new pod.
+	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000))
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}

@@ -126,8 +126,8 @@ type NotReadyReason struct {
 	// Reason is the Kubernetes reason, such as ImagePullBackOff, and Message
 	// has the details.
 	Reason, Message string
-	// IsFailureNotNormalStartup is true if the pod has a problem, and false if
-	// it is only going through a normal start.
+	// IndicatesPodFailure is true if the pod has a problem, and false if it is
+	// only going through a normal start.
 	IndicatesPodFailure bool
 }
 

@@ -25,8 +25,8 @@ const (
 	drainSampleInterval = 200 * time.Millisecond
 )
 
-// A Set tracks the pods of one waypoint as they start and stop, and keeps a
-// port forward to the admin port of each. Its methods may be called
+// A WaypointPodTracker tracks the pods of one waypoint as they start and stop,
+// and keeps a port forward to the admin port of each. Its methods may be called
 // concurrently.
 type WaypointPodTracker struct {
 	kubectl            kubectl.Command
@@ -47,7 +47,7 @@ type replica struct {
 	podName  string
 	sampleMu sync.Mutex // keeps samples in order
 
-	// The remaining fields are guarded by Set.mu.
+	// The remaining fields are guarded by WaypointPodTracker.mu.
 	stop          context.CancelFunc   // nil until the container runs
 	portForward   *kubectl.PortForward // nil while disconnected
 	disconnectErr error                // why the replica is disconnected, if known

@@ -10,12 +10,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// ApplyAndCanaryOptions configures [Apply] and [PlanCanaryTrafficShift].
+// DedicatedWaypointOptions configures [Apply] and [PlanCanaryTrafficShift].
 type DedicatedWaypointOptions struct {
-	// ServiceAccount is the service account whose pods will use the waypoint.
+	// WorkloadServiceAccount is the service account whose pods will use the
+	// waypoint.
 	WorkloadServiceAccount string
 	// WaypointName is the name of the Gateway. The default is the
-	// [WaypointName] of ServiceAccount.
+	// [WaypointName] of WorkloadServiceAccount.
 	WaypointName string
 	// TrafficType is the traffic type that the waypoint handles, in Istio's
 	// terms: "service", "workload" (traffic sent to pod IPs) or "all".

@@ -105,9 +105,9 @@ func mutatingCommands(steps []KubectlStep) string {
 	return strings.Join(out, "\n")
 }
 
-// describeWaypointsOfCartService describes the waypoints of the cart Service:
-// its primary waypoint, followed by the canary percentage and canary waypoint
-// if there is one.
+// formatWaypointsOfTestService describes the waypoints of the cart Service: its
+// primary waypoint, followed by the canary percentage and canary waypoint if
+// there is one.
 func (f *NamespaceSnapshot) formatWaypointsOfTestService() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {

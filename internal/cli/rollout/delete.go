@@ -31,8 +31,8 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
-		// If the remaining waypoint does not exist, PoliciesUnenforcedAfter
-		// reports the consequences.
+		// If the remaining waypoint does not exist,
+		// FindPoliciesUnenforcedAfterSteps reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
 		if isCanaryRollback(s, deleted, 0) && rest.namespace == f.namespaceName() &&
 			f.findGateway(rest.name) != nil &&

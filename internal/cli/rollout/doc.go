@@ -3,8 +3,8 @@
 // it.
 //
 //	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, "shop")
-//	steps, notes, err := rollout.Apply(state, rollout.ApplyAndCanaryOptions{
-//		ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
+//	steps, notes, err := rollout.Apply(state, rollout.DedicatedWaypointOptions{
+//		WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
 //		Image: "registry.example/gowaypoint/waypoint:0.1.0",
 //	})
 //	for _, s := range steps {

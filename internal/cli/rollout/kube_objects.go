@@ -72,7 +72,7 @@ type gatewayListener struct {
 
 func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 
-// isDeployedWithoutIstiod reports whether the Deployment of the Gateway o is
+// isManuallyDeployedGateway reports whether the Deployment of the Gateway o is
 // created by something other than istiod, such as the Helm chart. Such a
 // Gateway has a Hostname address.
 func (o *kubeObject) isManuallyDeployedGateway() bool {

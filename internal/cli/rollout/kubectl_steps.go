@@ -21,8 +21,8 @@ type KubectlStep struct {
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *ExpectedKubectlOutput
-	// effectOnKubeObject describes the step's effect on the cluster. It is nil
-	// for a step that only waits.
+	// equivalentMergePatch describes the step's effect on the cluster. It is
+	// nil for a step that only waits.
 	equivalentMergePatch *kubeObjectMergePatch
 	// awaitedReadiness, if set, replaces the kubectl invocation when the step
 	// is run, so that the command can report progress and the reason why a pod
@@ -37,9 +37,9 @@ func newSleepStep(d time.Duration) KubectlStep {
 	return KubectlStep{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, pauseDuration: d}
 }
 
-// A KubectlOutputCheck is a condition on the output of a kubectl command. The
-// output must contain Substring, or must not contain it if
-// SubstringMustBeAbsent is true.
+// An ExpectedKubectlOutput is a condition on the output of a kubectl command.
+// The output must contain Substring, or must not contain it if MustNotContain
+// is true.
 type ExpectedKubectlOutput struct {
 	Substring      string
 	MustNotContain bool
@@ -142,14 +142,14 @@ func (s *KubectlStep) pollUntilMet(ctx context.Context, k kubectl.Command) error
 	}
 }
 
-// labelStep returns a step that sets the given labels on o in one update. A nil
-// value removes the label.
+// newSetLabelsStep returns a step that sets the given labels on o in one
+// update. A nil value removes the label.
 func newSetLabelsStep(o *kubeObject, labels jsonObject) KubectlStep {
 	return newLabelOrAnnotateStep("label", "labels", o, labels)
 }
 
-// annotateStep returns a step that sets the given annotations on o in one
-// update. A nil value removes the annotation.
+// newSetAnnotationsStep returns a step that sets the given annotations on o in
+// one update. A nil value removes the annotation.
 func newSetAnnotationsStep(o *kubeObject, annotations jsonObject) KubectlStep {
 	return newLabelOrAnnotateStep("annotate", "annotations", o, annotations)
 }
@@ -197,9 +197,9 @@ func kubectlResourceType(o *kubeObject) string {
 	return kind + "." + group
 }
 
-// awaitProgrammedStep returns a step that waits until istiod has programmed the
-// waypoint p. Traffic that is directed to a waypoint that does not exist
-// bypasses it and goes straight to the pods.
+// newWaitForGatewayProgrammedStep returns a step that waits until istiod has
+// programmed the waypoint p. Traffic that is directed to a waypoint that does
+// not exist bypasses it and goes straight to the pods.
 func newWaitForGatewayProgrammedStep(p waypointRef) KubectlStep {
 	return KubectlStep{
 		Args: []string{
@@ -209,9 +209,9 @@ func newWaitForGatewayProgrammedStep(p waypointRef) KubectlStep {
 	}
 }
 
-// awaitWaypointBindingStep returns a step that waits until istiod reports that
-// the Service o is bound to the given waypoint. If unbound is true, the step
-// waits until the Service is no longer bound to it.
+// newWaitForWaypointBindingStep returns a step that waits until istiod reports
+// that the Service o is bound to the given waypoint. If unbound is true, the
+// step waits until the Service is no longer bound to it.
 func newWaitForWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
 	return KubectlStep{
 		Args: []string{

@@ -28,7 +28,7 @@ type NamespaceSnapshot struct {
 	// namespace and of Istio's root namespace.
 	policies           []kubeObject
 	extensionResources []kubeObject // objects of extensionKinds
-	// crossNamespaceWaypointConsumers are the objects in other namespaces whose
+	// waypointUsersInOtherNamespaces are the objects in other namespaces whose
 	// labels name a waypoint of this namespace.
 	waypointUsersInOtherNamespaces []kubeObject
 
@@ -44,8 +44,8 @@ type NamespaceSnapshot struct {
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
-// kubeResourcesThatMustBeReadable are the resource kinds that must be readable
-// for any command to work.
+// kindsRequiringReadAccess are the resource kinds that must be readable for any
+// command to work.
 const kindsRequiringReadAccess = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
 // rootNamespace is Istio's default root namespace, which holds the mesh-wide

@@ -5,10 +5,10 @@ import (
 	"strconv"
 )
 
-// serviceTrafficSteps returns the kubectl steps that route percent of the
-// connections to the Service s through newWaypoint. The other connections use
-// the Service's previous waypoint. The steps work whatever the current
-// percentage is.
+// planStepsToShiftServiceTraffic returns the kubectl steps that route percent
+// of the connections to the Service s through newWaypoint. The other
+// connections use the Service's previous waypoint. The steps work whatever the
+// current percentage is.
 //
 // The first list of steps checks that the previous waypoint exists and changes
 // the Service's labels. The second list must run afterward. It waits for istiod
@@ -74,8 +74,8 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 	return steps, after, nil
 }
 
-// awaitTrafficShiftSteps returns the steps that wait until istiod reports that
-// Service s is bound to the intended waypoints.
+// planStepsToWaitForTrafficShift returns the steps that wait until istiod
+// reports that Service s is bound to the intended waypoints.
 func (f *NamespaceSnapshot) planStepsToWaitForTrafficShift(
 	s *kubeObject, newWaypoint, rest waypointRef, percent int,
 ) []KubectlStep {

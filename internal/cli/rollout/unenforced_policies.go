@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// PoliciesUnenforcedAfter returns the policies that are enforced now but would
-// no longer be enforced after steps have run.
+// FindPoliciesUnenforcedAfterSteps returns the policies that are enforced now
+// but would no longer be enforced after steps have run.
 func (f *NamespaceSnapshot) FindPoliciesUnenforcedAfterSteps(steps []KubectlStep) ([]proxypath.NoLongerEnforcedPolicy, error) {
 	now := f.allObjectsAsJSON()
 	before, err := now.toManifestSet()
@@ -100,7 +100,7 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// withPrimaryAndCanaryWaypoints returns the cluster snapshots to check for
+// splitIntoPrimaryAndCanaryViews returns the cluster snapshots to check for
 // unenforced policies. The first is s itself.
 //
 // During a gradual rollout, part of a Service's traffic goes to a second,

@@ -12,8 +12,8 @@ import (
 // hundred milliseconds.
 const propagationDelay = 2 * time.Second
 
-// A gracefulWaypointSwitch plans how to move Services from one waypoint to
-// another without losing connections.
+// A waypointCutoverPlan plans how to move Services from one waypoint to another
+// without losing connections.
 //
 // Simply changing a Service's label would make istiod update ztunnel and both
 // waypoints concurrently. ztunnel could then briefly send connections to a
@@ -29,9 +29,9 @@ type waypointCutoverPlan struct {
 	trafficShiftCommands []KubectlStep
 }
 
-// planTrafficShiftForService adds to h the steps that safely shift percent of
-// the connections to the Service s to newWaypoint. It returns the Service with
-// the labels that it will have after those steps. The caller must still add the
+// addStepsForService adds to h the steps that safely shift percent of the
+// connections to the Service s to newWaypoint. It returns the Service with the
+// labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
 func (h *waypointCutoverPlan) addStepsForService(
 	f *NamespaceSnapshot, s *kubeObject, newWaypoint waypointRef, percent int,
@@ -88,7 +88,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 	return after, json.Unmarshal(raw, after)
 }
 
-// orderedKubectlSteps returns all planned steps for moving Services between
+// listStepsInOrder returns all planned steps for moving Services between
 // waypoints, in two phases. The first phase makes istiod configure the
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
@@ -101,10 +101,9 @@ func (h *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
 	return steps
 }
 
-// reducesTrafficToNewWaypoint reports whether percent is lower than the
-// percentage of the connections to the Service s that currently use
-// newWaypoint. If so, applying percent is a partial or full rollback to the old
-// waypoint.
+// isCanaryRollback reports whether percent is lower than the percentage of the
+// connections to the Service s that currently use newWaypoint. If so, applying
+// percent is a partial or full rollback to the old waypoint.
 func isCanaryRollback(s *kubeObject, newWaypoint waypointRef, percent int) bool {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)

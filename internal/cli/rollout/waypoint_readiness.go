@@ -119,14 +119,14 @@ type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
-	// isRollbackTarget is true for a waypoint that traffic returns to. One
+	// oneReadyPodIsEnough is true for a waypoint that traffic returns to. One
 	// ready pod is then enough, so that an unfinished rollout of that waypoint
 	// does not block a rollback.
 	oneReadyPodIsEnough bool
 	timeout             time.Duration
 }
 
-// stepWaitingForPodsToRunImage returns a step that waits until all pods of the
+// newWaitForPodsWithImageStep returns a step that waits until all pods of the
 // waypoint p are ready and run image. A nil image accepts any image.
 func (f *NamespaceSnapshot) newWaitForPodsWithImageStep(p waypointRef, image *string) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
@@ -151,11 +151,11 @@ func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep
 	}
 }
 
-// kubectlArgsToWaitForImage returns the arguments for "kubectl wait" commands
-// that block until the waypoint's Deployment exists and uses the required
-// image. They are used when the commands are printed as a script instead of
-// being run. They must precede "kubectl rollout status", which could otherwise
-// report on the previous image.
+// buildKubectlWaitArgs returns the arguments for "kubectl wait" commands that
+// block until the waypoint's Deployment exists and uses the required image.
+// They are used when the commands are printed as a script instead of being run.
+// They must precede "kubectl rollout status", which could otherwise report on
+// the previous image.
 func (r *waypointReadinessCheck) buildKubectlWaitArgs() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{

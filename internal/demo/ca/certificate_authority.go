@@ -83,7 +83,7 @@ func New() (*CA, error) {
 // RootPEM returns the PEM-encoded root certificate.
 func (c *CA) RootPEM() []byte { return c.rootPEM }
 
-// Pool returns a pool that contains the root certificate.
+// RootCertPool returns a pool that contains the root certificate.
 func (c *CA) RootCertPool() *x509.CertPool { return c.rootCertPool }
 
 // NewToken returns a new bearer token for identity. It takes the place of a

@@ -35,8 +35,8 @@ const (
 	hbonePort               = 15008
 )
 
-// clustersCommonToAllWaypoints returns the clusters that every waypoint has,
-// regardless of its Services.
+// buildCommonClusters returns the clusters that every waypoint has, regardless
+// of its Services.
 func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
@@ -106,8 +106,8 @@ func (b *xdsBuilder) originalDstCluster(name string, http *upstreamv3.HttpProtoc
 	return c
 }
 
-// setInternalEndpoint makes c a static cluster whose only endpoint is the named
-// internal listener.
+// pointClusterAtInternalListener makes c a static cluster whose only endpoint
+// is the named internal listener.
 func pointClusterAtInternalListener(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),

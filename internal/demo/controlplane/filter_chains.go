@@ -81,10 +81,10 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 		}))
 }
 
-// filterSavingOriginalDstForHBONE returns the set_filter_state network filter
-// that istiod names "connect_authority". The filter shares the connection's
-// original destination address with the upstream connection. Istio's "encap"
-// cluster needs that address to forward the traffic over HBONE.
+// buildConnectAuthorityFilter returns the set_filter_state network filter that
+// istiod names "connect_authority". The filter shares the connection's original
+// destination address with the upstream connection. Istio's "encap" cluster
+// needs that address to forward the traffic over HBONE.
 func (b *xdsBuilder) buildConnectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")

@@ -60,7 +60,7 @@ type manifestIndex struct {
 	generatedObjectDescriptions []string
 }
 
-// CompleteWithDefaults combines userFiles with the demo's default manifests, so
+// AddDefaultManifests combines userFiles with the demo's default manifests, so
 // that the user can try a single policy or route. If userFiles already defines
 // a waypoint and a Service, it is returned unchanged.
 //

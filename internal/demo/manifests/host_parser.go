@@ -11,7 +11,7 @@ import (
 // serviceHostSuffix ends the fully qualified host name of every Service.
 const serviceHostSuffix = ".svc." + TrustDomain
 
-// commonTopLevelDomains are the suffixes that suggest an internet host. The
+// wellKnownInternetTLDs are the suffixes that suggest an internet host. The
 // public suffix list is too broad for this, because it has many words that are
 // ordinary namespace names, such as shop and prod.
 const wellKnownInternetTLDs = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local internal" +
@@ -24,8 +24,8 @@ type hostParser struct {
 	serviceEntryHosts map[string]bool // hosts of ServiceEntries
 }
 
-// learnNamespaceAndExternalHosts records the namespace and the external hosts
-// that r defines.
+// addKnownNamespaceAndHosts records the namespace and the external hosts that r
+// defines.
 func (p *hostParser) addKnownNamespaceAndHosts(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
 		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}

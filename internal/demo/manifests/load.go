@@ -103,8 +103,8 @@ type meshReader struct {
 	userManifestsLackWaypoint  bool              // the user defines no waypoint
 	gatewaysTargetedByPolicies []Waypoint        // by policies and extensions
 	policyTargetServices       map[string]bool   // by Service key
-	// alternativeWaypoint is a waypoint that a Service would use, if none uses
-	// the demo's.
+	// otherWaypointUsedByService is a waypoint that a Service would use, if
+	// none uses the demo's.
 	otherWaypointUsedByService Waypoint
 }
 
@@ -198,8 +198,8 @@ func (r *meshReader) parseFiles(
 	return documents, sources, errs
 }
 
-// readFuncsByKubeKind returns a map from each supported Kubernetes kind and API
-// group to the function that reads objects of that kind.
+// parsersByResourceKind returns a map from each supported Kubernetes kind and
+// API group to the function that reads objects of that kind.
 func (r *meshReader) parsersByResourceKind() map[string]func(*manifestDocument) error {
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{

@@ -39,7 +39,7 @@ type Mesh struct {
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
-	// FirstObjectDefinedTwice is the first object that has two different
+	// FirstDuplicateResourceName is the first object that has two different
 	// definitions, if any.
 	FirstDuplicateResourceName string
 }

@@ -115,8 +115,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	return nil
 }
 
-// ztunnelTarget returns the istio.Target that selects the policies that ztunnel
-// enforces for pod.
+// ztunnelPolicyTargetForPod returns the istio.Target that selects the policies
+// that ztunnel enforces for pod.
 func ztunnelPolicyTargetForPod(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
 		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.ServiceAccount.Name,

@@ -11,14 +11,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// accessControlTextPattern matches text that may belong to an object that
+// securityPolicyKeywordsRegexp matches text that may belong to an object that
 // decides whether requests are allowed. It is used for files that cannot be
 // parsed.
 var securityPolicyKeywordsRegexp = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
 	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingFieldsPattern)
 
-// denyingRouteFieldsExpr is a regular expression for the route fields that can
-// keep a request from reaching its backends, such as directResponse.
+// requestBlockingFieldsPattern is a regular expression for the route fields
+// that can keep a request from reaching its backends, such as directResponse.
 const requestBlockingFieldsPattern = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
 var requestBlockingFieldsRegexp = regexp.MustCompile(requestBlockingFieldsPattern)

@@ -16,7 +16,8 @@ type Route struct {
 	// IsVirtualService is true for a VirtualService, in which the first
 	// matching rule applies. In an HTTPRoute, the most specific match applies.
 	IsVirtualService bool
-	// HasSkippedMatches is true if the demo skips a match that istiod may use.
+	// HasUnsupportedMatchRules is true if the demo skips a match that istiod
+	// may use.
 	HasUnsupportedMatchRules bool
 
 	sourceManifest       *manifestDocument

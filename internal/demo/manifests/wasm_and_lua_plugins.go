@@ -36,8 +36,8 @@ type targetRef struct {
 	_ struct{} `others:"group namespace"`
 }
 
-// PluginAttachment holds the fields that select where an extension runs. It is
-// exported because the decoder sets it as an embedded struct.
+// PluginTargetSelector holds the fields that select where an extension runs. It
+// is exported because the decoder sets it as an embedded struct.
 type PluginTargetSelector struct {
 	TargetRef  *targetRef       `json:"targetRef"`
 	TargetRefs []targetRef      `json:"targetRefs"`

@@ -20,9 +20,9 @@ import (
 
 const hbonePort = 15008
 
-// A Destination is the demo's destination node. Like ztunnel, it terminates
-// HBONE for each pod with that pod's certificate. It also runs each pod's
-// application.
+// A DestinationZtunnel is the demo's destination node. Like ztunnel, it
+// terminates HBONE for each pod with that pod's certificate. It also runs each
+// pod's application.
 type DestinationZtunnel struct {
 	ca      *ca.CA
 	network *Network

@@ -1,7 +1,7 @@
 // Package node implements the demo's data plane around the waypoint. A
 // [Network] maps virtual addresses to loopback. A [Client] node acts as the
-// ztunnel and pods that send requests, and a [Destination] node acts as the
-// ztunnel and pods that receive them. All traffic between the nodes and the
+// ztunnel and pods that send requests, and a [DestinationZtunnel] node acts as
+// the ztunnel and pods that receive them. All traffic between the nodes and the
 // waypoint uses real sockets and real TLS.
 package node
 

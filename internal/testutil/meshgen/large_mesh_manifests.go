@@ -23,12 +23,12 @@ type Options struct {
 	// PolicyCount is the approximate number of AuthorizationPolicies to
 	// generate.
 	PolicyCount int
-	// AddMethodToOnePolicyRule adds a method to one rule in the first
-	// namespace, so that two generated directories can be compared.
+	// ModifyOnePolicyRule adds a method to one rule in the first namespace, so
+	// that two generated directories can be compared.
 	ModifyOnePolicyRule bool
-	// UseVariedServicesAndPolicies makes the mesh more like one that has grown
-	// over years. Each namespace gets twelve Services, and each policy has one
-	// to four distinct rules.
+	// GenerateRealisticMesh makes the mesh more like one that has grown over
+	// years. Each namespace gets twelve Services, and each policy has one to
+	// four distinct rules.
 	GenerateRealisticMesh bool
 }
 
@@ -36,7 +36,7 @@ type Options struct {
 const (
 	policiesPerNamespace       = 20
 	servicesPerNamespace       = 8
-	variedServicesPerNamespace = 12 // with Options.UseVariedServicesAndPolicies
+	variedServicesPerNamespace = 12 // with Options.GenerateRealisticMesh
 )
 
 // WriteManifests creates in dir one subdirectory for each namespace and one for
@@ -93,7 +93,7 @@ type namespaceManifestGenerator struct {
 	generateRealisticMesh bool
 }
 
-// serviceCount returns the number of Services in the team's namespace.
+// numServicesToGenerate returns the number of Services in the team's namespace.
 func (t *namespaceManifestGenerator) numServicesToGenerate() int {
 	if t.generateRealisticMesh {
 		return variedServicesPerNamespace

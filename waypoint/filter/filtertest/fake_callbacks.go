@@ -57,11 +57,11 @@ type FakeCallbacks struct {
 
 var _ filter.Callbacks = (*FakeCallbacks)(nil)
 
-// FakeCallbacksOf returns the fake callbacks of an exchange created by [New] or
-// [NewExchangeOnConn].
+// GetFakeCallbacks returns the fake callbacks of an exchange created by [New]
+// or [NewExchangeOnConn].
 func GetFakeCallbacks(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
-// PerRoute returns l.PerRouteConfig.
+// PerRouteFilterConfig returns l.PerRouteConfig.
 func (l *FakeCallbacks) PerRouteFilterConfig(string) any { return l.PerRouteConfig }
 
 // Route returns l.MatchedRoute and l.Cluster.
@@ -142,8 +142,8 @@ type fakeBudget struct{ exhausted bool }
 func (b fakeBudget) TryReserve(int64) bool { return !b.exhausted }
 func (fakeBudget) Release(int64)           {}
 
-// Wait adds d to l.TotalWait without sleeping. It returns false if
-// l.ClientAborted is set.
+// SleepUnlessAborted adds d to l.TotalWait without sleeping. It returns false
+// if l.ClientAborted is set.
 func (l *FakeCallbacks) SleepUnlessAborted(d time.Duration) bool {
 	l.TotalWait += d
 	return !l.ClientAborted
@@ -158,7 +158,7 @@ func (l *FakeCallbacks) OnAbort(f func()) bool {
 	return !l.ClientAborted || f == nil
 }
 
-// Interrupt does nothing, because there is no upstream request to abort.
+// AbortRequest does nothing, because there is no upstream request to abort.
 func (l *FakeCallbacks) AbortRequest() {}
 
 // InjectTrace does nothing.

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// FieldsNotResetForReuse returns the names of a struct's fields that still hold
-// data from a previous request. The argument object is a pointer to the struct.
-// Tests use it to verify that a pooled object leaks nothing to the next
+// FindUnclearedStructFields returns the names of a struct's fields that still
+// hold data from a previous request. The argument object is a pointer to the
+// struct. Tests use it to verify that a pooled object leaks nothing to the next
 // request, including through fields that are added later. An empty slice may
 // keep its capacity if all its elements are zero. Fields named in ignored are
 // not checked.

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A MatchAction specifies the filters that run for a request that a [Matcher]
-// has matched.
+// A FiltersToRunOnMatch specifies the filters that run for a request that a
+// [Matcher] has matched.
 type FiltersToRunOnMatch struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
@@ -121,7 +121,7 @@ func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 	return slices.Concat(f.DefaultAction.Filters, f.Matcher.selectableFilters)
 }
 
-// Policies implements [filter.AuthzPolicyNameLister].
+// AuthzPolicyNames implements [filter.FilterWithAuthzPolicies].
 func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
 	for _, inner := range f.SelectableFilters() {
 		if e, ok := inner.(filter.FilterWithAuthzPolicies); ok {

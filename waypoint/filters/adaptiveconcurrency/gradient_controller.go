@@ -63,7 +63,7 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 
 // startMinRTTMeasurement starts measuring the upstream's minimum round-trip
 // time (minRTT). It saves the current concurrency limit and lowers it to
-// minRTTMeasurementConcurrency for the duration of the measurement.
+// limitWhileMeasuringMinRTT for the duration of the measurement.
 func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
 		g.concurrencyLimit,
@@ -157,7 +157,7 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	}
 }
 
-// intervalsBeforeRemeasuringMinRTT is the number of consecutive updates that
-// may leave the concurrency limit at its minimum. After that many, the minimum
+// maxUpdatesAtMinConcurrency is the number of consecutive updates that may
+// leave the concurrency limit at its minimum. After that many, the minimum
 // round-trip time is measured again.
 const maxUpdatesAtMinConcurrency = 5

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 )
 
-// A bucketSelector is the parsed form of [Limit.GroupRequestsBy]. It determines
-// which requests share a bucket.
+// A requestGroupingRule is the parsed form of [Limit.GroupRequestsBy]. It
+// determines which requests share a bucket.
 type requestGroupingRule struct {
 	groupBy    string   // "", "client", "namespace", "header" or "claim"
 	headerName string   // in lowercase
@@ -54,7 +54,7 @@ func (p requestGroupingRule) String() string {
 	return p.groupBy
 }
 
-// groupingValue returns the value by which a rate limit groups the request r,
+// extractGroupKey returns the value by which a rate limit groups the request r,
 // such as a header value or JWT claim. Requests to one Service with the same
 // value share a token bucket. If ok is false, the caller groups by client
 // identity instead.

@@ -40,8 +40,7 @@ type Limit struct {
 	// Name appears in logs and metrics. The default is the position, as in
 	// "limits[0]".
 	Name string `json:"name"`
-	// RequestsPerPeriod is a count per period, such as "50/s", "5/m" or
-	// "100/10m".
+	// MaxRequestRate is a count per period, such as "50/s", "5/m" or "100/10m".
 	MaxRequestRate string `json:"rate"`
 	// Burst is the size of a bucket. The default is the count of Rate.
 	Burst *float64 `json:"burst"`

@@ -48,9 +48,9 @@ type rateLimitIdentity struct {
 	duplicateIndex              int // distinguishes a plugin's identical limits
 }
 
-// An OverLimitCounterKey identifies the metric that counts the requests over
-// one rate limit. It holds the name of the plugin, the name of the limit, and
-// whether the limit is a dry run.
+// A LimitExceededMetricLabels identifies the metric that counts the requests
+// over one rate limit. It holds the name of the plugin, the name of the limit,
+// and whether the limit is a dry run.
 type LimitExceededMetricLabels struct {
 	Plugin, Limit string
 	DryRun        bool
@@ -72,7 +72,7 @@ func (r *RateLimiterStore) ExceededCounts(yield func(LimitExceededMetricLabels, 
 	}
 }
 
-// NewRateLimitExtension returns the rate limit filter for the named WasmPlugin
+// NewExtensionForPlugin returns the rate limit filter for the named WasmPlugin
 // resource. The name has istiod's form NAMESPACE.NAME.
 func (r *RateLimiterStore) NewExtensionForPlugin(plugin string) extend.Extension {
 	return extend.Filter(Name, func(c Config) extend.Hooks {
@@ -98,7 +98,7 @@ func getOrCreateCachedValue[K comparable, V any](s *filter.WeakPointerMap[K, V],
 	return v
 }
 
-// A pluginRateLimiter enforces one version of a plugin's configuration.
+// A rateLimitEnforcer enforces one version of a plugin's configuration.
 type rateLimitEnforcer struct {
 	registry   *RateLimiterStore
 	pluginName string
@@ -108,8 +108,8 @@ type rateLimitEnforcer struct {
 	mu *sync.Mutex
 }
 
-// A requiredBucketToken pairs a rate limit that applies to an HTTP request with
-// the token bucket to take a token from. It also holds the time until that
+// An applicableRateLimit pairs a rate limit that applies to an HTTP request
+// with the token bucket to take a token from. It also holds the time until that
 // bucket has a token.
 type applicableRateLimit struct {
 	limitConfig             *compiledLimit
@@ -198,8 +198,8 @@ func (l *rateLimitEnforcer) takeTokens(charges []applicableRateLimit) (longest *
 	return longest
 }
 
-// describeRejection returns a message for the log and the admin UI that names
-// the exceeded limit and the caller.
+// formatLimitExceededMessage returns a message for the log and the admin UI
+// that names the exceeded limit and the caller.
 func (l *rateLimitEnforcer) formatLimitExceededMessage(limit *compiledLimit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
 		limit.name, limit.summary, l.pluginName)

@@ -76,11 +76,11 @@ func (t *tokenBucketTable) findBucketAndWaitTime(
 	return key, max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
 }
 
-// assignBucket returns the key of the token bucket to use when the given key
-// has no bucket yet. It returns the same key if the client may create another
-// bucket. Otherwise it returns the key of the client's single overflow bucket.
-// If the table is too full even for that, it returns the key of a bucket that
-// all clients share.
+// chooseNewOrOverflowBucket returns the key of the token bucket to use when the
+// given key has no bucket yet. It returns the same key if the client may create
+// another bucket. Otherwise it returns the key of the client's single overflow
+// bucket. If the table is too full even for that, it returns the key of a
+// bucket that all clients share.
 func (t *tokenBucketTable) chooseNewOrOverflowBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
 		now-t.lastSweep >= fullBucketSweepInterval {

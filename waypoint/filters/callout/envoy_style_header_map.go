@@ -98,8 +98,8 @@ func (v HeaderView) JoinedValues(name string) (string, bool) {
 	return v.Head.JoinedHeaderValues(name)
 }
 
-// A SetHeaderResult is the outcome of [HeaderView.Set]. As in Envoy, filters
-// differ in which outcomes they treat as errors.
+// A HeaderMutationResult is the outcome of [HeaderView.Set]. As in Envoy,
+// filters differ in which outcomes they treat as errors.
 type HeaderMutationResult uint8
 
 // The results of [HeaderView.Set]. The headers have changed only if the result

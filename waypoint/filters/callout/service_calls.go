@@ -103,8 +103,9 @@ type RequestFraction struct{ Numerator, Denominator uint64 }
 // HundredPercent is the [Fraction] that selects every request.
 var HundredPercent = RequestFraction{100, 100}
 
-// RuntimeFraction returns the default value of f, or fallback if f is nil. The
-// runtime key is ignored, because this proxy has no runtime layer.
+// ParseRuntimeFractionalPercent returns the default value of f, or fallback if
+// f is nil. The runtime key is ignored, because this proxy has no runtime
+// layer.
 func ParseRuntimeFractionalPercent(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
 	if f == nil {
 		return fallback
@@ -119,8 +120,8 @@ func RequestFractionFromProto(p *typev3.FractionalPercent) RequestFraction {
 	return RequestFraction{uint64(numerator), uint64(denominator)}
 }
 
-// SelectsRandomly randomly decides whether a request is selected. It returns
-// true with the probability s.
+// ShouldSampleRequest randomly decides whether a request is selected. It
+// returns true with the probability s.
 func (s RequestFraction) ShouldSampleRequest() bool { return s.SampleWithRand(rand.Uint64N) }
 
 // SampleWithRand randomly decides whether a request is selected, and returns

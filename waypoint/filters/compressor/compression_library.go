@@ -109,8 +109,8 @@ type encoder struct {
 	w         Writer
 }
 
-// encoderOutputBytes is the memory, in bytes, that is reserved for an encoder's
-// most recent output.
+// encoderOutputBufferSize is the memory, in bytes, that is reserved for an
+// encoder's most recent output.
 const encoderOutputBufferSize = 32 << 10
 
 // startCompression starts compressing the body of the current request or

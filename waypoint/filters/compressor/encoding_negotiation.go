@@ -31,8 +31,8 @@ type candidateCompressor struct {
 	encoders []*encoder // for the request and the response
 }
 
-// An acceptEncodingOutcome is the result of evaluating Accept-Encoding. Each
-// outcome has a counter.
+// An encodingNegotiationResult is the result of evaluating Accept-Encoding.
+// Each outcome has a counter.
 type encodingNegotiationResult uint8
 
 const (

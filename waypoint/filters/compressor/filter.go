@@ -293,7 +293,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// unnamedCompressionSkipReason means that a response is not compressed, for a
+// notCompressedForOtherReason means that a response is not compressed, for a
 // reason that the x-envoy-compression-status header cannot report. An example
 // is "Cache-Control: no-transform". Other reasons are represented by their
 // value in that header, such as "EtagNotAllowed".

@@ -84,5 +84,5 @@ func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSe
 	}
 }
 
-// Interval returns 0, because the filter needs no periodic reports.
+// ReportInterval returns 0, because the filter needs no periodic reports.
 func (f *networkFilter) ReportInterval() time.Duration { return 0 }

@@ -261,7 +261,7 @@ func TestPerClusterCounters(t *testing.T) {
 	}
 }
 
-// countersIncrementedOnce returns the names of the counters whose value is 1,
+// listCountersEqualToOne returns the names of the counters whose value is 1,
 // separated by spaces.
 func (w *testEnv) listCountersEqualToOne() string {
 	w.t.Helper()

@@ -25,8 +25,8 @@ import (
 // passed on.
 const partialBodyHeader = "x-envoy-auth-partial-body"
 
-// A checkInput holds the per-request inputs of a call to the authorization
-// service.
+// An authzCallParams holds the per-request inputs of a call to the
+// authorization service.
 type authzCallParams struct {
 	service           authzService
 	routeMetadata     *corev3.Metadata // nil without a route or route metadata

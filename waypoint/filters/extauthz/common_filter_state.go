@@ -20,8 +20,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// commonFilterState holds the state that the HTTP filter and the network filter
-// share.
+// baseFilter holds the state that the HTTP filter and the network filter share.
 type baseFilter struct {
 	*deps.FilterDependencies
 	filter.ConfiguredFilterName
@@ -33,7 +32,7 @@ type baseFilter struct {
 	includeCertificate, includeTLSSession bool
 	metadataNamespaces                    []string // metadata_context_namespaces
 
-	decisionCache sync.Map // maps policyDecisionCacheKey to *rbac.ReportableDecision
+	decisionCache sync.Map // maps policyDecisionCacheKey to *rbac.DecisionTelemetry
 }
 
 // commonExtAuthzConfig is the configuration that the HTTP filter and the
@@ -72,7 +71,7 @@ func (f *baseFilter) recordCallResult(cluster string, err error) {
 	f.ExternalServiceOutages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
-// triggeringCustomPolicyID returns the ID of the CUSTOM policy that triggered
+// findMatchedCustomPolicyID returns the ID of the CUSTOM policy that triggered
 // the check, or "" if there is none. The preceding RBAC filter has stored the
 // ID in the dynamic metadata m.
 func (f *baseFilter) findMatchedCustomPolicyID(m *filter.DynamicMetadata) string {
@@ -87,7 +86,7 @@ type policyDecisionCacheKey struct {
 	allowed, dryRun bool
 }
 
-// getOrCreatePolicyDecision returns the [rbac.ReportableDecision] for reporting
+// getOrCreatePolicyDecision returns the [rbac.DecisionTelemetry] for reporting
 // that the authorization service allowed or denied a request under the given
 // CUSTOM policy. Outcomes are cached and shared by all requests. The size of
 // the cache is bounded by the number of policies.
@@ -104,8 +103,9 @@ func (f *baseFilter) getOrCreatePolicyDecision(policy string, allowed, dryRun bo
 	return stored.(*rbac.DecisionTelemetry)
 }
 
-// attributeContext builds the attributes of the connection c for an ext_authz
-// CheckRequest. m is the dynamic metadata of the connection or of a request.
+// buildCheckRequestAttributes builds the attributes of the connection c for an
+// ext_authz CheckRequest. m is the dynamic metadata of the connection or of a
+// request.
 //
 // If the connection is inside an HBONE tunnel, the source and destination
 // principals are read from filter state, through the given lookup function.

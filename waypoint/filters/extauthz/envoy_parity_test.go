@@ -53,7 +53,7 @@ const parityCasesFile = "../../../e2e/parity/extauthz/testdata/cases.yaml"
 
 type jsonObject = map[string]any
 
-// scriptedService is an authorization service over gRPC and HTTP. The last
+// scriptedAuthzService is an authorization service over gRPC and HTTP. The last
 // segment of a request's path selects its response.
 type scriptedAuthzService struct {
 	servicev3.UnimplementedAuthorizationServer

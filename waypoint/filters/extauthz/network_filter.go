@@ -51,8 +51,8 @@ func newNetworkFilter(
 	return f, err
 }
 
-// ReadsServerName implements [filter.SNIReader]. It returns true, because the
-// server name is sent to the service.
+// ReadsServerName implements [filter.FilterThatReadsSNI]. It returns true,
+// because the server name is sent to the service.
 func (f *networkFilter) ReadsServerName() bool { return true }
 
 func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPrefix + name).Inc() }

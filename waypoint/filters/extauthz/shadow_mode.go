@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// shadowDecision is the decision that shadow_mode stores in filter state. Its
-// JSON form matches Envoy's ShadowDecision.
+// shadowModeAuthzResult is the decision that shadow_mode stores in filter
+// state. Its JSON form matches Envoy's ShadowDecision.
 type shadowModeAuthzResult struct {
 	Result  string         `json:"check_result"`
 	Status  int            `json:"status_code"`

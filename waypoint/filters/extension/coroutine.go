@@ -79,13 +79,14 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// yieldToProxy blocks the net/http middleware and lets the proxy continue with
-// the request. It returns after the proxy calls resume. The middleware and the
-// proxy take turns in this way. The argument chunk holds response body bytes
-// for the proxy to forward, or is nil.
+// pauseMiddlewareUntilResumed blocks the net/http middleware and lets the proxy
+// continue with the request. It returns after the proxy calls resume. The
+// middleware and the proxy take turns in this way. The argument chunk holds
+// response body bytes for the proxy to forward, or is nil.
 //
-// Any of the middleware's goroutines may call yieldToProxy, but only one can be
-// paused at a time, and the others wait. The caller must hold c.mu.
+// Any of the middleware's goroutines may call pauseMiddlewareUntilResumed, but
+// only one can be paused at a time, and the others wait. The caller must hold
+// c.mu.
 func (c *call) pauseMiddlewareUntilResumed(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()

@@ -36,10 +36,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// PreventGCWhileFilterInUse stores a reference to owner in the filter f, so
-// that owner is not garbage collected while f is in use. Use it for an object
-// that is otherwise held only by weak pointers in a cache. f must come from
-// [New] and must not be serving requests yet.
+// KeepAliveWithFilter stores a reference to owner in the filter f, so that
+// owner is not garbage collected while f is in use. Use it for an object that
+// is otherwise held only by weak pointers in a cache. f must come from [New]
+// and must not be serving requests yet.
 func KeepAliveWithFilter(f filter.HTTPFilter, owner any) {
 	f.(interface{ protectFromGC(any) }).protectFromGC(owner)
 }
@@ -83,10 +83,11 @@ type baseFilter struct {
 	filter.ConfiguredFilterName
 	extensionNameForLogs  string
 	log                   *slog.Logger
-	objectProtectedFromGC any // see PreventGCWhileFilterInUse
+	objectProtectedFromGC any // see KeepAliveWithFilter
 }
 
-// newRequest returns the request x in the form that an extension sees.
+// wrapRequestForExtension returns the request x in the form that an extension
+// sees.
 func (p *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request {
 	combined := &struct { // a single allocation
 		extend.Request
@@ -96,7 +97,7 @@ func (p *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request
 	return &combined.Request
 }
 
-// A pooledExtensionRequest holds an [extend.Request] and the state behind it,
+// A reusableRequestWrapper holds an [extend.Request] and the state behind it,
 // for reuse across requests. Reuse is safe because an extension's callback may
 // use the request only until it returns.
 type reusableRequestWrapper struct {

@@ -65,8 +65,8 @@ type call struct {
 	// produces by itself, in bytes.
 	maxLocalReplyBodyBytes int
 
-	// coroutine is nil once the request has observed that the middleware
-	// returned.
+	// middlewareCoroutine is nil once the request has observed that the
+	// middleware returned.
 	middlewareCoroutine *coroutine
 	responseHandled     bool // Response has nothing more to do
 
@@ -244,7 +244,7 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	return c.response, c.forwardResponseUnchanged && c.headersSent
 }
 
-// interruptUpstreamWait makes the request stop waiting for the upstream.
+// stopWaitingForUpstream makes the request stop waiting for the upstream.
 func (c *call) stopWaitingForUpstream() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()

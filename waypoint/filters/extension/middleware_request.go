@@ -181,10 +181,10 @@ type requestBody struct {
 	requestSentUpstream atomic.Bool
 }
 
-// takeFromProxiedRequest returns a reader for the client's request body, and
-// stops the proxy from forwarding that body automatically. It returns nil if
-// the proxy is already forwarding the body. It also returns nil if the
-// middleware has returned without calling the next handler.
+// detachBodyFromProxy returns a reader for the client's request body, and stops
+// the proxy from forwarding that body automatically. It returns nil if the
+// proxy is already forwarding the body. It also returns nil if the middleware
+// has returned without calling the next handler.
 func (b *requestBody) detachBodyFromProxy() filter.BodySource {
 	c := b.call
 	c.mu.Lock()

@@ -34,7 +34,7 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	return trace.ContextWithSpan(ctx, placeholderForProxySpan{trace.SpanFromContext(parent)})
 }
 
-// A nonRecordingParentSpan is the OpenTelemetry span in a middleware's request
+// A placeholderForProxySpan is the OpenTelemetry span in a middleware's request
 // context. It represents the proxy's span for the request, and records nothing
 // itself.
 //

@@ -78,7 +78,7 @@ func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// processorSettings holds the configuration that a route can override.
+// routeOverridableSettings holds the configuration that a route can override.
 type routeOverridableSettings struct {
 	grpcService    *rpc.GRPCService // nil if httpService is set
 	processingMode processingMode

@@ -52,9 +52,9 @@ type observabilityModeMessage struct {
 	reservedMemoryBytes int64
 }
 
-// sendObservedMessages is the loop that sends queued messages to an external
-// processor in observability_mode. After the HTTP request has ended and the
-// queue is empty, it closes the gRPC stream and returns.
+// runObservabilityModeSender is the loop that sends queued messages to an
+// external processor in observability_mode. After the HTTP request has ended
+// and the queue is empty, it closes the gRPC stream and returns.
 func (c *processorSession) runObservabilityModeSender() {
 	var err error
 	for o := range c.observabilityModeQueue {

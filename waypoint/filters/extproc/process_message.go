@@ -18,8 +18,9 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// processMessage sends the message with the headers h to the processor, as the
-// processing mode requires, and applies the processor's responses.
+// sendToProcessorAndApplyReply sends the message with the headers h to the
+// processor, as the processing mode requires, and applies the processor's
+// responses.
 func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *message.Head) filter.FilterChainAction {
 	c.saveMetadataForProcessor(s)
 	if c.parentFilter.observabilityMode {
@@ -86,7 +87,7 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 	return filter.Continue
 }
 
-// captureMetadataAndAttributes takes a snapshot of the dynamic metadata and
+// saveMetadataForProcessor takes a snapshot of the dynamic metadata and
 // attributes to send to the external processor. The argument s selects the HTTP
 // request or the response. A snapshot is needed because the goroutines that
 // stream bodies must not access the [filter.Exchange].
@@ -388,8 +389,8 @@ func (c *processorSession) applyTrailersResponse(s httpDirection, t *header.Fiel
 	return c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
-// A replaceLeadingBytesFilter is a body filter that replaces the first bytes of
-// a body.
+// A bodyPrefixReplacer is a body filter that replaces the first bytes of a
+// body.
 type bodyPrefixReplacer struct {
 	prefixBytesLeftToDrop int
 	replacement           []byte

@@ -51,9 +51,9 @@ type processorSession struct {
 	// specify the body modes and make the stream part of the request's trace.
 	protocolConfig *servicev3.ProtocolConfiguration
 	traceHeaders   header.Fields
-	// metadataContext and unsentCELAttributes are sent to the processor with
-	// the messages of each direction. unsentCELAttributes is cleared once it
-	// has been sent.
+	// metadataContext and attributesToSendByDirection are sent to the processor
+	// with the messages of each direction. attributesToSendByDirection is
+	// cleared once it has been sent.
 	metadataContext             [2]*corev3.Metadata
 	attributesToSendByDirection [2]map[string]*structpb.Struct
 

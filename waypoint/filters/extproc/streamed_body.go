@@ -63,9 +63,9 @@ const maxQueuedChunkBytes = 256 << 10
 // maxChunkBytes is the size of the largest chunk that is sent to the processor.
 const maxChunkBytes = 32 << 10
 
-// copiesPerChunk is the number of copies of a chunk that exist outside the
-// queue while it is being sent: in the read buffer, in the request to the
-// processor, and in that request's encoding.
+// memoryCopiesPerBodyChunk is the number of copies of a chunk that exist
+// outside the queue while it is being sent: in the read buffer, in the request
+// to the processor, and in that request's encoding.
 const memoryCopiesPerBodyChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
@@ -114,7 +114,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	return f.hasUnrecoverableBodyData
 }
 
-// sentDataWithoutKeepingCopy reports whether the proxy has sent part of the
+// wouldLoseDataIfProcessorFails reports whether the proxy has sent part of the
 // body to the external processor without keeping a copy. That part would be
 // lost if the processor stopped responding.
 func (f *streamedBody) wouldLoseDataIfProcessorFails() bool {

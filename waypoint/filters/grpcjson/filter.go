@@ -91,7 +91,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 	return t, t.rules.load(files, c.GetServices(), c.GetAutoMapping())
 }
 
-// Notes lists the unsupported settings that the transcoder ignores.
+// ConfigWarnings lists the unsupported settings that the transcoder ignores.
 func (t *transcoder) ConfigWarnings() []string {
 	if t.options.GetCaptureUnknownQueryParameters() {
 		return []string{"capture_unknown_query_parameters: not supported; unknown parameters are ignored"}

@@ -74,7 +74,7 @@ func (c *transcodedCall) encodeLargeBody(
 	})
 }
 
-// splitProtoByFieldPaths divides a serialized protobuf message into two
+// extractFieldsFromProtoBytes divides a serialized protobuf message into two
 // serialized messages. The result extracted holds the fields that the given
 // field paths select, and rest holds all other fields.
 func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracted []byte) {

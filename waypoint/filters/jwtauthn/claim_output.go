@@ -73,10 +73,10 @@ func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string
 	return o, notes
 }
 
-// buildHeaders returns the headers that expose the claims of the token t to the
-// upstream, as alternating names and values. If a claim is not a legal header
-// value, the second result is the name of the first affected header, and the
-// request must be rejected.
+// convertClaimsToHeaders returns the headers that expose the claims of the
+// token t to the upstream, as alternating names and values. If a claim is not a
+// legal header value, the second result is the name of the first affected
+// header, and the request must be rejected.
 func (o *claimForwarding) convertClaimsToHeaders(t *parsedToken) (list []string, invalid string) {
 	if o.payloadHeader != "" {
 		v := t.encodedPayload

@@ -93,7 +93,7 @@ type httpFilter struct {
 	// Sorted and comma-separated, for errors.
 	requirementNamesForErrors string
 	filterStateRules          map[string]*jwtRequirement // filter_state_rules
-	// Selects an entry of requirementsByFilterState.
+	// Selects an entry of filterStateRules.
 	filterStateKey       string
 	bypassCORSPreflight  bool
 	stripFailureResponse bool // strip_failure_response
@@ -105,8 +105,8 @@ type requirementRule struct {
 	requirement *jwtRequirement
 }
 
-// A routeRequirementName is a compiled PerRouteConfig. It is the name of a
-// requirement, or empty if the route requires no token.
+// A perRouteJWTRequirementName is a compiled PerRouteConfig. It is the name of
+// a requirement, or empty if the route requires no token.
 type perRouteJWTRequirementName string
 
 func compileFilter(
@@ -207,9 +207,9 @@ type jwtVerificationState struct {
 	// jwksFailureReason describes why the keys for a token could not be
 	// fetched. It is empty if keys were available.
 	jwksFailureReason string
-	// invalidClaimHeaderName is the name of a header that cannot be set because
-	// a claim of a valid token is not a legal header value. It is empty if
-	// there is no such header.
+	// headerWithInvalidClaimValue is the name of a header that cannot be set
+	// because a claim of a valid token is not a legal header value. It is empty
+	// if there is no such header.
 	headerWithInvalidClaimValue string
 }
 

@@ -23,10 +23,10 @@ const (
 	istiodPlaceholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
 )
 
-// explainIstiodPlaceholderKey returns an explanation if s is the placeholder
+// describeIstiodFetchFailure returns an explanation if s is the placeholder
 // that istiod sends for keys that it could not fetch. The explanation includes
 // the JWKS URL if istiod provided it. For a real key set,
-// explainIstiodPlaceholderKey returns "".
+// describeIstiodFetchFailure returns "".
 func (s *keySet) describeIstiodFetchFailure() string {
 	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
 	if !isRSA {

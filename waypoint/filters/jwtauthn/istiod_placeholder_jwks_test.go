@@ -26,9 +26,9 @@ func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	}
 }
 
-// TestNewIstiodPlaceholderKeyIsRecognized verifies the detection of the
-// placeholder key of newer istiod releases, which is the same for every URL
-// (PublicOnlyJwks in pilot/pkg/model).
+// TestDetectsFakeJWKSFromNewerIstiod verifies the detection of the placeholder
+// key of newer istiod releases, which is the same for every URL (PublicOnlyJwks
+// in pilot/pkg/model).
 func TestDetectsFakeJWKSFromNewerIstiod(t *testing.T) {
 	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
 		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +

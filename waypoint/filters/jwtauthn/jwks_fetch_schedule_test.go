@@ -170,8 +170,8 @@ func TestKeysAreRenewedBeforeExpiry(t *testing.T) {
 	}
 }
 
-// TestRequestsWaitOnlyForExpiredKeys verifies that requests do not wait for a
-// renewal, and wait at most five seconds once the keys have expired.
+// TestRequestsWaitForJWKSOnlyAfterCacheExpires verifies that requests do not
+// wait for a renewal, and wait at most five seconds once the keys have expired.
 func TestRequestsWaitForJWKSOnlyAfterCacheExpires(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
 		f := s.buildFilter(t, strings.Replace(remoteProviderJSON(`,"cache_duration":"100s"`), `"5s"`, `"0s"`, 1), "")

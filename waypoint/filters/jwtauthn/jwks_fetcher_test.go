@@ -84,7 +84,8 @@ func remoteProviderJSON(fields string) string {
 	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
 }
 
-// fetcherOfSoleProvider returns the JWKS fetcher of the filter's only provider.
+// getJWKSFetcherFromFilter returns the JWKS fetcher of the filter's only
+// provider.
 func getJWKSFetcherFromFilter(f filter.HTTPFilter) *jwksFetcher {
 	return f.(*httpFilter).soleJWTProvider.jwksFetcher
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// sharedJWKSAndTokenCaches holds the state that all JWT filters share and that
-// outlives a configuration: fetched keys and verified tokens.
+// sharedJWTCaches holds the state that all JWT filters share and that outlives
+// a configuration: fetched keys and verified tokens.
 type sharedJWTCaches struct {
 	clusterManager *cluster.Manager
 	outages        *callout.OutageTracker
 	tokenCache     tokenCache
-	// lastProviderID counts the compiled providers, and so gives each one a
+	// providerIDCounter counts the compiled providers, and so gives each one a
 	// unique ID.
 	providerIDCounter atomic.Uint64
 

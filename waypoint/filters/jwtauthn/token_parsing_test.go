@@ -167,9 +167,9 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	}
 }
 
-// TestTokenCacheStartsNewMapAtHalfItsSizeLimit verifies that each of the token
-// cache's two maps, current and previous, holds 4 MiB. It also verifies that a
-// token that is verified again replaces its earlier entry.
+// TestTokenCacheRotatesWhenHalfFull verifies that each of the token cache's two
+// maps, current and previous, holds 4 MiB. It also verifies that a token that
+// is verified again replaces its earlier entry.
 func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {

@@ -71,8 +71,8 @@ func (b *bucket) refill(now time.Duration) {
 	}
 }
 
-// tokensAndSecondsToWait returns the number of whole tokens in the bucket, and
-// the number of seconds until a token is available.
+// remainingTokensAndRetryAfter returns the number of whole tokens in the
+// bucket, and the number of seconds until a token is available.
 func (b *bucket) remainingTokensAndRetryAfter(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

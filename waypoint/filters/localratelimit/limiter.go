@@ -125,9 +125,9 @@ func (l *limiter) trackMemory(n int) {
 	}
 }
 
-// untrackMemory removes the limiter from the memory accounting of its
-// [limitersByFilterChain]. It subtracts the limiter's estimated size from the
-// set's total. Buckets that the limiter creates afterward are not counted.
+// removeFromMemoryAccounting removes the limiter from the memory accounting of
+// its [limitersByFilterChain]. It subtracts the limiter's estimated size from
+// the set's total. Buckets that the limiter creates afterward are not counted.
 func (l *limiter) removeFromMemoryAccounting() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -35,13 +35,13 @@ type limitersByFilterChain struct {
 	sizeThatTriggersCleanup int // size that triggers the next sweep
 
 	bytesUsedByPerConnLimiters atomic.Int64 // memory used by per-connection limiters
-	// maxBytesBeforeEviction is the value of perConnLimiterMemoryBytes above
+	// maxBytesBeforeEviction is the value of bytesUsedByPerConnLimiters above
 	// which limiters are evicted. Zero means maxConnLimiterBytes.
 	maxBytesBeforeEviction atomic.Int64
 }
 
-// A limiterKey identifies the filter chain, and optionally the connection,
-// whose requests a limiter counts.
+// A rateLimiterScope identifies the filter chain, and optionally the
+// connection, whose requests a limiter counts.
 type rateLimiterScope struct {
 	filterChain string
 	connID      uint64 // 0 for all connections

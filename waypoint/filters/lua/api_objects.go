@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// An objectClass is a type of object in Envoy's Lua API.
+// An envoyAPIObjectType is a type of object in Envoy's Lua API.
 type envoyAPIObjectType uint8
 
 const (
@@ -55,8 +55,8 @@ const (
 	levelCritical = slog.LevelError + 4
 )
 
-// metatableFor returns the metatable of class c, which it creates on first use.
-// As in Envoy, every object has the logging methods.
+// getOrCreateMetatable returns the metatable of class c, which it creates on
+// first use. As in Envoy, every object has the logging methods.
 func (s *luaStateWithScript) getOrCreateMetatable(c envoyAPIObjectType) *vm.Table {
 	if s.classMetatables[c] != nil {
 		return s.classMetatables[c]
@@ -92,8 +92,8 @@ func (c *scriptInvocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data 
 // Lua API objects exist only within script calls.
 func runningScriptCall(t *vm.Thread) *scriptInvocation { return t.HostData().(*scriptInvocation) }
 
-// selfUserdata returns the data of the Lua object whose method is being called.
-// It raises an error if the data is not a T.
+// getUserdataFromSelfArg returns the data of the Lua object whose method is
+// being called. It raises an error if the data is not a T.
 func getUserdataFromSelfArg[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
@@ -104,7 +104,7 @@ func getUserdataFromSelfArg[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// invocationFromLuaReceiver returns the invocation of envoy_on_request or
+// getInvocationFromSelfArg returns the invocation of envoy_on_request or
 // envoy_on_response that created the object whose Lua method is being called.
 // For example, in handle:headers(), it returns the invocation that handle was
 // passed to. It raises a Lua error if that is not the invocation currently
@@ -113,10 +113,10 @@ func getInvocationFromSelfArg(t *vm.Thread) *scriptInvocation {
 	return getUserdataFromSelfArg[*scriptInvocation](t).raiseErrorIfOutOfScope(t)
 }
 
-// newLuaGetterForClass returns the Go implementation of a Lua method that just
-// returns another API object, such as connection:ssl(). The argument is the
-// class of the returned object. The new object refers to the same request as
-// the object on which the method was called.
+// newMethodReturningAPIObject returns the Go implementation of a Lua method
+// that just returns another API object, such as connection:ssl(). The argument
+// is the class of the returned object. The new object refers to the same
+// request as the object on which the method was called.
 func newMethodReturningAPIObject(of envoyAPIObjectType) vm.NativeFunc {
 	return func(t *vm.Thread) int {
 		c := getInvocationFromSelfArg(t)

@@ -62,7 +62,7 @@ func bufferMethods() vm.NativeFuncsByName {
 	}
 }
 
-// sizeIfReplacedByScript returns the size of the buffer if the script has
+// replacementSizeOrZero returns the size of the buffer if the script has
 // replaced its contents, and 0 otherwise.
 func (b *bodyBuffer) replacementSizeOrZero() int {
 	if b.changedByScript {

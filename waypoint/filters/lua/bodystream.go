@@ -18,8 +18,8 @@ type bodyStream struct {
 	scriptWaitsFor scriptWaitReason
 	bodyEnded      bool           // no further chunk follows
 	trailers       *header.Fields // set together with ended
-	// replacedChunkBytes is the size of the last chunk if the script replaced
-	// it.
+	// lastReplacementChunkSize is the size of the last chunk if the script
+	// replaced it.
 	lastReplacementChunkSize int
 	err                      error // the script's error, if it failed
 }

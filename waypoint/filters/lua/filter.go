@@ -71,7 +71,7 @@ type routeConfig struct {
 	filterContext *structpb.Struct
 }
 
-// Notes lists the unsupported features that the route's script uses.
+// ConfigWarnings lists the unsupported features that the route's script uses.
 func (r *routeConfig) ConfigWarnings() []string {
 	if r.script == nil {
 		return nil
@@ -142,7 +142,7 @@ func (f *httpFilter) compileScripts(c *luav3.Lua, scripts *scriptCache) (err err
 	return nil
 }
 
-// Notes lists the unsupported features that the filter's scripts use.
+// ConfigWarnings lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) ConfigWarnings() (notes []string) {
 	if f.defaultScript != nil {
 		notes = append(notes, f.defaultScript.unsupportedFeatureWarnings...)

@@ -38,7 +38,7 @@ type scriptInvocation struct {
 	deferredMetadataWrites *deferredMetadataWrites
 
 	// bytesAddedToRequest is the number of bytes that the script has added to
-	// the request. addedBytesByMetadataKey holds the part of that total for
+	// the request. bytesUsedPerMetadataEntry holds the part of that total for
 	// each metadata or filter state key.
 	bytesAddedToRequest       int
 	bytesUsedPerMetadataEntry map[requestStateKey]int
@@ -126,9 +126,9 @@ func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting boo
 	return yielded, err
 }
 
-// unmeteredScriptBytesPerRequest is the number of bytes that a script may add
-// to a request without reserving memory from the budget. The proxy already
-// reserves a fixed amount for every request, which covers these bytes.
+// scriptBytesExemptFromLimit is the number of bytes that a script may add to a
+// request without reserving memory from the budget. The proxy already reserves
+// a fixed amount for every request, which covers these bytes.
 const scriptBytesExemptFromLimit = 4 << 10
 
 // applyScriptResult applies the script's changes or its error err to the
@@ -203,10 +203,10 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// requireRunningOnLuaThread returns c if it is the script invocation that the
-// Lua thread t is running. Otherwise it raises the same Lua error as Envoy.
-// This stops a script from using an API object outside the invocation that
-// created the object.
+// raiseErrorIfOutOfScope returns c if it is the script invocation that the Lua
+// thread t is running. Otherwise it raises the same Lua error as Envoy. This
+// stops a script from using an API object outside the invocation that created
+// the object.
 func (c *scriptInvocation) raiseErrorIfOutOfScope(t *vm.Thread) *scriptInvocation {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")

@@ -36,7 +36,7 @@ func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	return c, h
 }
 
-// mutableHeadersFromSelfArg is like headersFromSelfArg, for methods that modify
+// getHeadersForModification is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
 func getHeadersForModification(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	c, h := headersFromSelfArg(t)

@@ -10,7 +10,8 @@ import (
 // budget. It implements [vm.Budget] and is safe for concurrent use.
 type scriptMemoryBudget struct {
 	budget *h2.MemoryBudget // may be nil
-	// If dryRun is true, the limits apply but nothing is reserved from budget.
+	// If checkLimitsWithoutReserving is true, the limits apply but nothing is
+	// reserved from budget.
 	checkLimitsWithoutReserving bool
 	reservedBytes               atomic.Int64
 }

@@ -154,9 +154,9 @@ func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestWaitingScriptsShareTheBudget verifies that all slow uploads that one
-// script buffers count against the same memory limit. Uploads that do not fit
-// fail, and all memory is released in the end.
+// TestBufferedUploadsShareScriptMemoryLimit verifies that all slow uploads that
+// one script buffers count against the same memory limit. Uploads that do not
+// fit fail, and all memory is released in the end.
 func TestBufferedUploadsShareScriptMemoryLimit(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local chunks = {}
@@ -247,8 +247,8 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	}
 }
 
-// blockingReadBodyCallbacks is a fake [filter.Callbacks] whose ReadBody blocks
-// until the test closes unblockRead.
+// fakeCallbacksWithBlockingRead is a fake [filter.Callbacks] whose ReadBody
+// blocks until the test closes unblockRead.
 type fakeCallbacksWithBlockingRead struct {
 	*filtertest.FakeCallbacks
 	readStarted, unblockRead chan struct{}

@@ -62,8 +62,8 @@ func (c *scriptInvocation) detachFromRequest() {
 	c.exchange, c.head = clone, head
 }
 
-// A metadataOrFilterStateKey identifies an entry of the dynamic metadata or of
-// the filter state.
+// A requestStateKey identifies an entry of the dynamic metadata or of the
+// filter state.
 type requestStateKey struct {
 	isFilterStateKey bool
 	namespace, key   string

@@ -208,7 +208,7 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	return nil
 }
 
-// An addBaggageToResponseFilter is an httpFilter that also advertises this
+// A filterWithResponseBaggage is an httpFilter that also advertises this
 // proxy's workload in responses.
 type filterWithResponseBaggage struct{ *httpFilter }
 

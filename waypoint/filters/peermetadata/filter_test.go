@@ -73,9 +73,9 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 	}
 }
 
-// TestTunnelInheritsClientMetadataOnlyIfSharedWithUpstream tests the client
-// workload metadata that the peer_metadata filter looks up for a CONNECT
-// request. Traffic inside the tunnel must inherit that metadata only if
+// TestSharedWithUpstreamPassesPeerMetadataIntoTunnel tests the client workload
+// metadata that the peer_metadata filter looks up for a CONNECT request.
+// Traffic inside the tunnel must inherit that metadata only if
 // shared_with_upstream is set.
 func TestSharedWithUpstreamPassesPeerMetadataIntoTunnel(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{

@@ -68,7 +68,7 @@ func (s *fakeService) ShouldRateLimit(
 	return a, err
 }
 
-// updateWithLock calls change with the service's lock held.
+// mutateUnderLock calls change with the service's lock held.
 func (s *fakeService) mutateUnderLock(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -387,7 +387,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 	}
 }
 
-// TestStreamDoneLimitsAreReportedAfterRequest verifies that a limit with
+// TestApplyOnStreamDoneCallsServiceAfterRequest verifies that a limit with
 // apply_on_stream_done does not block the request and is reported when the
 // request finishes.
 func TestApplyOnStreamDoneCallsServiceAfterRequest(t *testing.T) {

@@ -27,9 +27,9 @@ type rateLimitServiceRequest struct {
 	domain          string
 	descriptors     []route.Descriptor
 	upstreamCluster string // the request's upstream cluster
-	// skippedLimitsOfOtherPhase is true if some limits were skipped because
-	// they apply in the other phase. The two phases are the start of the
-	// request and, with apply_on_stream_done, its end.
+	// hasSkippedLimits is true if some limits were skipped because they apply
+	// in the other phase. The two phases are the start of the request and, with
+	// apply_on_stream_done, its end.
 	hasSkippedLimits bool
 }
 

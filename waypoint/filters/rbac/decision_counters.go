@@ -18,7 +18,7 @@ type decisionCounters struct {
 	allowed, denied *metrics.Counter
 
 	mu sync.RWMutex
-	// deniedAndAllowedByPolicy holds the denied and the allowed counters, by
+	// countersByResultAndPolicy holds the denied and the allowed counters, by
 	// policy name. As in Envoy, each counter is created on first use.
 	countersByResultAndPolicy [2]map[string]*metrics.Counter
 }

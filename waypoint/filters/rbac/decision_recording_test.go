@@ -165,9 +165,9 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	}
 }
 
-// TestTelemetryNamesAllowingPolicyWithSeveralRBACFilters verifies that the
-// telemetry record names the policy that allowed a request that passes several
-// filters. LOG rules do not affect the record.
+// TestAllowingPolicyIsRecordedAcrossRBACFilters verifies that the telemetry
+// record names the policy that allowed a request that passes several filters.
+// LOG rules do not affect the record.
 func TestAllowingPolicyIsRecordedAcrossRBACFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
@@ -197,7 +197,7 @@ func TestAllowingPolicyIsRecordedAcrossRBACFilters(t *testing.T) {
 
 // TestUnusedDecisionSeriesExpire verifies that the authorization decision
 // metric eventually drops the time series of a policy that is no longer used. A
-// policy is unused once every RBAC filter and [rbac.ReportableDecision] that
+// policy is unused once every RBAC filter and [rbac.DecisionTelemetry] that
 // refers to it has been garbage collected.
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64

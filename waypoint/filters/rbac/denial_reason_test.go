@@ -64,7 +64,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 	}
 }
 
-// TestExplainingDenialCostsOneTokenPerCondition tests the token bucket that
+// TestDenialExplanationsAreRateLimitedByPolicySize tests the token bucket that
 // limits the CPU time spent on explaining denials. Each explanation must take a
 // fixed number of tokens, plus one token for each policy condition that it
 // evaluates.

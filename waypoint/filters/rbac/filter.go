@@ -153,11 +153,11 @@ func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 	return policySets{f, newPolicyDecisionTable(f.Enforced, false, d), newPolicyDecisionTable(f.Shadow, true, dryRuns)}
 }
 
-// Notes returns the warnings from compiling the RBAC configuration.
+// ConfigWarnings returns the warnings from compiling the RBAC configuration.
 func (p policySets) ConfigWarnings() []string { return p.Filter.Notes }
 
-// Policies implements [filter.AuthzPolicyNameLister]. It returns the names of
-// all policies, including dry-run policies.
+// AuthzPolicyNames implements [filter.FilterWithAuthzPolicies]. It returns the
+// names of all policies, including dry-run policies.
 func (p policySets) AuthzPolicyNames() (names []string) {
 	for _, set := range []*policyDecisionTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {

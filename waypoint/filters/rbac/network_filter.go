@@ -43,7 +43,7 @@ type networkFilter struct {
 	needsServerName bool
 }
 
-// ReadsServerName implements [filter.SNIReader].
+// ReadsServerName implements [filter.FilterThatReadsSNI].
 func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 
 func (f *networkFilter) ConfigWarnings() []string {

@@ -236,10 +236,10 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 	}
 }
 
-// TestStatPrefixAndPolicyTiming verifies that RBAC counter names include the
-// HTTP connection manager's stat prefix. It also verifies that the time spent
-// evaluating policies is measured only if telemetry reports it, and that it
-// covers all RBAC filters of the request.
+// TestRBACUsesStatPrefixAndMeasuresEvaluationTime verifies that RBAC counter
+// names include the HTTP connection manager's stat prefix. It also verifies
+// that the time spent evaluating policies is measured only if telemetry reports
+// it, and that it covers all RBAC filters of the request.
 func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 	stats := metrics.NewStats()
 	f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",

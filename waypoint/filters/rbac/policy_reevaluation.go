@@ -17,7 +17,7 @@ var (
 	_ filter.StatelessAuthzFilter = (*networkFilter)(nil)
 )
 
-// WritesRequestMetadata implements [filter.ReevaluablePolicy]. It reports
+// WritesRequestMetadata implements [filter.StatelessAuthzFilter]. It reports
 // whether this RBAC filter writes dynamic metadata that a later filter, such as
 // ext_authz, may act on. That is assumed for any filter with shadow_rules,
 // except for the shadow rules that Istio generates for dry-run policies.
@@ -25,9 +25,10 @@ func (j *commonRBACFilter) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
-// Reevaluate implements [filter.ReevaluablePolicy]. It evaluates the filter's
-// policies again for a stream or TCP session that is already open. It logs a
-// denial, so that the operator can see why the stream or session was reset.
+// Reevaluate implements [filter.StatelessAuthzFilter]. It evaluates the
+// filter's policies again for a stream or TCP session that is already open. It
+// logs a denial, so that the operator can see why the stream or session was
+// reset.
 func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true

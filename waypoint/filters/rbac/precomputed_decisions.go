@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// A policyDecisionTable holds a precomputed [ReportableDecision] for every
+// A policyDecisionTable holds a precomputed [DecisionTelemetry] for every
 // decision that a policy set can make, so that making a decision does not
 // allocate. It is read-only after construction.
 type policyDecisionTable struct {
@@ -28,7 +28,7 @@ type policyDecisionKey struct {
 	isRequestAllowed  bool
 }
 
-// A ReportableDecision holds the precomputed data for reporting one kind of
+// A DecisionTelemetry holds the precomputed data for reporting one kind of
 // authorization decision, for example "denied by policy shop/admin-only". The
 // data includes the policy's name for logs and the counter to increment. All
 // requests with that decision share the value.
@@ -41,7 +41,7 @@ type DecisionTelemetry struct {
 	counter         *metrics.Counter
 }
 
-// newPolicyDecisionTable returns a lookup table with a [ReportableDecision] for
+// newPolicyDecisionTable returns a lookup table with a [DecisionTelemetry] for
 // each decision that set can make, so that reporting a decision needs no
 // further setup. It returns nil if set is nil. It creates one time series in
 // counts for each decision. The time series are released when the table is
@@ -110,7 +110,7 @@ func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (au
 	return d, v
 }
 
-// overridesEarlierFilterDecision reports whether the RBAC decision v should be
+// shouldReplaceRecordedDecision reports whether the RBAC decision v should be
 // stored in a request's telemetry, which holds only one decision. The argument
 // current is the decision from an earlier RBAC filter, if any.
 //

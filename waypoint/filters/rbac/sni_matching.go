@@ -44,7 +44,7 @@ func permissionReadsServerName(p *rbacv3.Permission) bool {
 	return false
 }
 
-// authorizeCheckingSNITrailingDot returns the decision of set for r. If the SNI
+// authorizeWithAndWithoutSNIDot returns the decision of set for r. If the SNI
 // ends in a dot, r must be allowed both with and without the dot. TLS clients
 // should not send a trailing dot (RFC 6066, section 3). Envoy treats such a
 // name as different, but many servers treat it as the same name.

@@ -95,7 +95,7 @@ var keysParsedAsAddress = map[string]bool{
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringValuedFactoryKeys is the set of factory_key values for which
+// supportedStringObjectTypes is the set of factory_key values for which
 // set_filter_state stores a plain string.
 //
 // In Envoy, a "hashable" string also becomes part of the upstream connection
@@ -277,7 +277,7 @@ type networkFilter struct {
 	readsServerName bool
 }
 
-// ReadsServerName implements [filter.SNIReader].
+// ReadsServerName implements [filter.FilterThatReadsSNI].
 func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 
 // Connect computes the configured values and stores them in the connection's

@@ -116,12 +116,12 @@ type tcpSessionMetrics struct {
 // Connect allows every connection.
 func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 
-// Interval returns the configured tcp_reporting_duration.
+// ReportInterval returns the configured tcp_reporting_duration.
 func (f *networkFilter) ReportInterval() time.Duration { return f.chainMetrics.ReportingInterval() }
 
-// Report updates the TCP metrics from the telemetry record r of a session. The
-// first call for a session counts it as opened, regardless of the phase
-// argument.
+// ReportTCPSession updates the TCP metrics from the telemetry record r of a
+// session. The first call for a session counts it as opened, regardless of the
+// phase argument.
 func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
 	k := tcpSessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()

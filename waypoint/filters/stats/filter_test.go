@@ -96,8 +96,8 @@ func TestTCPSessionMetrics(t *testing.T) {
 	}
 }
 
-// TestSessionWithoutInterval verifies that with an interval of zero, bytes are
-// reported only when the session closes.
+// TestZeroIntervalReportsTCPBytesOnlyOnClose verifies that with an interval of
+// zero, bytes are reported only when the session closes.
 func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()

@@ -31,7 +31,7 @@ type shardOfActiveStreams struct {
 
 // A grpcStream is the state of one in-flight gRPC request whose message counts
 // are reported periodically. All fields except sentUpstream are guarded by the
-// mutex of the [grpcStreamListShard] that holds the stream.
+// mutex of the [shardOfActiveStreams] that holds the stream.
 type grpcStream struct {
 	tracker    *streamTracker
 	exchange   *filter.Exchange
@@ -44,7 +44,7 @@ type grpcStream struct {
 	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
 
 	// sentUpstream is set when the request starts to be sent upstream. From
-	// then on, the data that sourceAndDestinationInfo needs is known. That data
+	// then on, the data that recordWithPeerLabels needs is known. That data
 	// does not change while the body is streaming, because a request is retried
 	// only after its body has ended.
 	sentUpstream         atomic.Bool

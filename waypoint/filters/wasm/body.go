@@ -20,8 +20,8 @@ type pluginBody struct {
 	source                  filter.BodySource
 	maxBufferedBytes        int                       // maximum size of paused, in bytes
 	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready
-	// headersHeldUntilBodyResumes is true while the headers wait for the plugin
-	// to release the body.
+	// areHeadersPaused is true while the headers wait for the plugin to release
+	// the body.
 	areHeadersPaused bool
 
 	pausedBytes []byte // buffered until the plugin continues

@@ -135,13 +135,14 @@ type httpFilter struct {
 	filter.ConfiguredFilterName
 	plugin   *configuredPlugin
 	failOpen bool
-	// moduleLoad keeps the module cached while the filter is in use, so that a
-	// new configuration of the plugin does not need the registry.
+	// cachedModuleRef keeps the module cached while the filter is in use, so
+	// that a new configuration of the plugin does not need the registry.
 	cachedModuleRef *moduleLoadState
 	pluginStartup   *pluginStartupState
 }
 
-// Notes lists the unimplemented host functions that the plugin has called.
+// ConfigWarnings lists the unimplemented host functions that the plugin has
+// called.
 func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
 // AwaitedResource returns a value whose IsLoadedOrFailed function becomes true

@@ -79,9 +79,9 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 	}
 }
 
-// TestHostWorkLimitIsPerCallback verifies that the limit on the bytes that host
-// functions copy for a plugin is reset for each callback. A plugin that copies
-// many bytes for every request must keep running.
+// TestByteCopyLimitResetsForEachPluginCallback verifies that the limit on the
+// bytes that host functions copy for a plugin is reset for each callback. A
+// plugin that copies many bytes for every request must keep running.
 func TestByteCopyLimitResetsForEachPluginCallback(t *testing.T) {
 	f := minimalPlugin(t, "", bytecodeCallingHostFunc(getRandomImportIndex, 0, 8000))
 	for i := range 2 * maxCopyBytesPerCallback / 8000 {

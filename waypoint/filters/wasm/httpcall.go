@@ -41,7 +41,7 @@ type calloutResult struct {
 	statusMessage string
 }
 
-// calloutResultOrZero returns the call result that is being delivered to the
+// currentCalloutResponse returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
 func (in *moduleInstance) currentCalloutResponse() calloutResult {
 	return *cmp.Or(in.calloutResultBeingDelivered, &calloutResult{})

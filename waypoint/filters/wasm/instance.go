@@ -123,8 +123,8 @@ type moduleInstance struct {
 	currentStream               *streamContext
 	grpcCalls                   map[uint64]*grpcCallState // gRPC calls in flight, by token
 	calloutResultBeingDelivered *calloutResult            // the result being delivered, or nil
-	// configVisibleToPlugin is the configuration that the plugin may read now.
-	// visibleConfigBufferType is its buffer type: bufferVMConfig or
+	// currentConfigBuffer is the configuration that the plugin may read now.
+	// currentConfigBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
 	currentConfigBuffer     []byte
 	currentConfigBufferType uint64
@@ -375,7 +375,7 @@ func (in *moduleInstance) lockIfHealthy() bool {
 	return in.checkAliveOrUnlock()
 }
 
-// keepLockIfNotTerminated must be called with the Wasm instance locked. If the
+// checkAliveOrUnlock must be called with the Wasm instance locked. If the
 // instance is still usable, it returns true and keeps the lock. If the instance
 // has been terminated, it releases the lock and returns false.
 func (in *moduleInstance) checkAliveOrUnlock() bool {
@@ -412,8 +412,8 @@ func (in *moduleInstance) invokeRootCallback(
 	in.calloutResultBeingDelivered = nil
 }
 
-// setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick
-// once per period. A period of 0 stops the timer.
+// setOnTickTimerPeriod replaces the plugin's timer with one that calls
+// proxy_on_tick once per period. A period of 0 stops the timer.
 func (in *moduleInstance) setOnTickTimerPeriod(period time.Duration) {
 	if in.stopTicker != nil {
 		close(in.stopTicker)

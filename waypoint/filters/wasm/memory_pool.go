@@ -106,10 +106,10 @@ func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 	return p.usedBytes+n <= p.processMemoryLimit()/3
 }
 
-// reserveMemoryDuring reserves n bytes, calls f, and then releases the bytes.
-// If other calls of reserveMemoryDuring are using the needed memory, this call
-// waits for them to finish. If the pool's long-lived reservations leave less
-// than n bytes, f is not called, and the result is a *memoryError.
+// runWithReservedMemory reserves n bytes, calls f, and then releases the bytes.
+// If other calls of runWithReservedMemory are using the needed memory, this
+// call waits for them to finish. If the pool's long-lived reservations leave
+// less than n bytes, f is not called, and the result is a *memoryError.
 func (p *pluginMemoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {

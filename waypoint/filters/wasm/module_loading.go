@@ -120,8 +120,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	return m, nil
 }
 
-// A moduleFetchAndCompileState holds the progress and the result of fetching
-// and compiling a Wasm module.
+// A moduleLoadState holds the progress and the result of fetching and compiling
+// a Wasm module.
 type moduleLoadState struct {
 	result        atomic.Pointer[loadResult] // nil until the first attempt ends
 	resultVersion atomic.Int32               // incremented when result changes
@@ -203,10 +203,10 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	return out, err
 }
 
-// loadModule returns the [moduleLoad] that tracks the fetching and compiling of
-// a module, and starts that work in the background if necessary. A module is
-// fetched only once, unless its pull policy is Always and the WasmPlugin has
-// changed. name identifies the plugin in the log.
+// loadModule returns the [cachedModuleRef] that tracks the fetching and
+// compiling of a module, and starts that work in the background if necessary. A
+// module is fetched only once, unless its pull policy is Always and the
+// WasmPlugin has changed. name identifies the plugin in the log.
 func (h *pluginManager) loadModule(
 	name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig,
 ) *moduleLoadState {
@@ -230,8 +230,8 @@ func (h *pluginManager) loadModule(
 }
 
 // fetchWithRetry fetches and compiles a module and stores the result in the
-// given moduleLoad. After a failure it retries with backoff, until the
-// moduleLoad is no longer referenced.
+// given cachedModuleRef. After a failure it retries with backoff, until the
+// cachedModuleRef is no longer referenced.
 func (h *pluginManager) fetchWithRetry(
 	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleLoadState],
 ) {

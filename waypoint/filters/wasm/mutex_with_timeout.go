@@ -9,13 +9,13 @@ import (
 // a few nanoseconds, compared with fifty for a channel.
 type instanceLock struct {
 	goroutinesHoldingOrWaiting atomic.Int32 // the holder plus the waiters
-	// passLockToWaiter passes the lock from its holder to one waiter. It has
+	// handoffChan passes the lock from its holder to one waiter. It has
 	// capacity 1.
 	handoffChan  chan struct{}
 	handoffCount atomic.Uint64 // number of handoffs so far
 }
 
-// newHeldLock returns a lock that the caller already holds.
+// newAlreadyAcquiredLock returns a lock that the caller already holds.
 func newAlreadyAcquiredLock() *instanceLock {
 	g := &instanceLock{handoffChan: make(chan struct{}, 1)}
 	g.goroutinesHoldingOrWaiting.Store(1)

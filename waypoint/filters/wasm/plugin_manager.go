@@ -39,7 +39,7 @@ type Options struct {
 	// Budget limits the memory of the plugins' calls. If it is nil, there is no
 	// limit.
 	Budget *h2.MemoryBudget
-	// If CompilePluginsAsNoops is true, no modules are fetched, and each Wasm
+	// If ReplacePluginsWithNoops is true, no modules are fetched, and each Wasm
 	// plugin compiles to a no-op filter as if it had loaded.
 	ReplacePluginsWithNoops bool
 	// OnRecompileNeeded, if non-nil, is called from any goroutine when a filter

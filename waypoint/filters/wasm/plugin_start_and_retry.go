@@ -31,10 +31,10 @@ type startupResult struct {
 	err    error
 }
 
-// A pluginConfigAndModuleKey is the cache key that ensures that a plugin is
-// started only once. The field config holds the filter's name and
-// configuration. The field module is the Wasm module, or nil for a filter that
-// is implemented in Go.
+// A pluginStartupKey is the cache key that ensures that a plugin is started
+// only once. The field config holds the filter's name and configuration. The
+// field module is the Wasm module, or nil for a filter that is implemented in
+// Go.
 type pluginStartupKey struct {
 	filterNameAndConfig string
 	wasmModule          *module

@@ -19,9 +19,10 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
 )
 
-// agentEnvPrefix starts the names of the plugin environment variables that
-// istiod sets for Istio's agent, which fetches plugin images for Envoy. This
-// proxy fetches the images itself. The variables are not passed to plugins.
+// istioAgentEnvVarPrefix starts the names of the plugin environment variables
+// that istiod sets for Istio's agent, which fetches plugin images for Envoy.
+// This proxy fetches the images itself. The variables are not passed to
+// plugins.
 const istioAgentEnvVarPrefix = "ISTIO_META_"
 
 // pullSecretEnv is the environment variable that holds the credentials for the

@@ -27,7 +27,7 @@ func isOutOfMemory(err error) bool {
 }
 
 // These constants limit the CPU time of a plugin callback. CPU time is measured
-// in slices of [meter.LoopsAndCallsPerTimeSlice] loop iterations and function
+// in slices of [meter.OperationsPerCPUTimeSlice] loop iterations and function
 // calls. One slice takes about half a millisecond.
 const (
 	// maxCPUTimeSlicesPerCallback limits a callback to about one second of CPU
@@ -77,18 +77,18 @@ func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
 	}
 }
 
-// failRequestOnLimit fails the current request, if any, because the Wasm plugin
-// has exceeded a limit in a host function. The argument resource names the
-// limit, for example "concurrent calls". The plugin instance keeps running. The
-// host function should return the resulting status to the plugin.
+// failRequestForExceededLimit fails the current request, if any, because the
+// Wasm plugin has exceeded a limit in a host function. The argument resource
+// names the limit, for example "concurrent calls". The plugin instance keeps
+// running. The host function should return the resulting status to the plugin.
 func (in *moduleInstance) failRequestForExceededLimit(resource string) abiStatus {
 	in.currentStream.reply503ForExceededLimit(resource)
 	return statusInternalFailure
 }
 
-// failOnLimit ends the request with a 503 because the plugin exceeded the limit
-// for resource. It does nothing if s is nil, has ended or already has a reply.
-// The caller must hold the instance's lock.
+// reply503ForExceededLimit ends the request with a 503 because the plugin
+// exceeded the limit for resource. It does nothing if s is nil, has ended or
+// already has a reply. The caller must hold the instance's lock.
 func (s *streamContext) reply503ForExceededLimit(resource string) {
 	if s != nil && !s.finished && s.pendingLocalReply == nil {
 		s.pendingLocalReply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +

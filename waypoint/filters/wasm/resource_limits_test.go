@@ -81,11 +81,11 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 	}
 }
 
-// TestExceedingResourceLimitFailsAllBodiesInSameInstance tests a Wasm instance
-// that is terminated because one request exceeded a resource limit. Other
-// requests whose bodies the instance was inspecting must fail, even with
-// FAIL_OPEN. Otherwise a client could terminate a security plugin on purpose,
-// to get a body through without inspection.
+// TestTerminatedInstanceFailsRequestsBeingInspected tests a Wasm instance that
+// is terminated because one request exceeded a resource limit. Other requests
+// whose bodies the instance was inspecting must fail, even with FAIL_OPEN.
+// Otherwise a client could terminate a security plugin on purpose, to get a
+// body through without inspection.
 func TestTerminatedInstanceFailsRequestsBeingInspected(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true

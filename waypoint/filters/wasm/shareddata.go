@@ -14,7 +14,7 @@ const (
 	entryOverheadBytes = 128
 )
 
-// A sharedDataAndQueues holds the key-value data and the queues that plugins
+// A crossPluginStore holds the key-value data and the queues that plugins
 // share. Both are scoped by vm_id. It is safe for concurrent use.
 type crossPluginStore struct {
 	mu               sync.Mutex

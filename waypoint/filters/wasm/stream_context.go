@@ -38,9 +38,9 @@ type streamContext struct {
 	inLogPhase          bool
 	properties          map[string]string // set by proxy_set_property
 	storedPropertyBytes int               // see maxPropertyBytes
-	// headerAndLocalReplyBytesAdded is the size of the headers and local
-	// replies that the plugin has added. memory reserves these bytes, and is
-	// nil until it is needed.
+	// bytesAddedByPlugin is the size of the headers and local replies that the
+	// plugin has added. memory reserves these bytes, and is nil until it is
+	// needed.
 	bytesAddedByPlugin      int
 	headerMemoryReservation *filter.MemoryReservation
 	// bodyBytesShownToPlugin is the size of the bodies that the plugin has
@@ -89,9 +89,9 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 	return err
 }
 
-// lockInstanceReplacingIfDead locks a Wasm instance for the request, and
-// returns the request's proxy-wasm context in that instance. Normally the
-// result is s itself.
+// lockHealthyInstance locks a Wasm instance for the request, and returns the
+// request's proxy-wasm context in that instance. Normally the result is s
+// itself.
 //
 // If the request's instance has been terminated, the result is a new context in
 // another instance. The plugin there is shown a copy of the request headers,
@@ -309,7 +309,7 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.FilterCha
 	return s.convertResultToFilterAction(reply, err)
 }
 
-// actionForReplyOrError converts a plugin's local reply or error into the
+// convertResultToFilterAction converts a plugin's local reply or error into the
 // [filter.FilterChainAction] for the filter chain. The reply and the error may
 // both be nil.
 func (s *streamContext) convertResultToFilterAction(reply *filter.Reply, err error) filter.FilterChainAction {

@@ -37,7 +37,7 @@ type commandFlags struct {
 	scenarioSet, reportFile, savedResultFiles                string
 }
 
-// costGrowthScenario is the value of the -rows flag that runs only the
+// scalabilityScenarioName is the value of the -rows flag that runs only the
 // benchmarks of how costs grow with input size. Every predefined set of
 // scenarios also includes those benchmarks.
 const scalabilityScenarioName = "growth"

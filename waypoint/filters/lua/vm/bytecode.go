@@ -35,8 +35,8 @@ type upvalueSource struct {
 //
 // The comments on the opcodes use this notation: R[x] is register x, and K[x]
 // is constant x. RK[x] is R[x] if x >= 0, and K[^x] otherwise. If an operand
-// that counts values equals allResults, the values extend to the top of the
-// stack.
+// that counts values equals variableResultCount, the values extend to the top
+// of the stack.
 type instruction struct {
 	op       opcode
 	operandA uint16

@@ -55,7 +55,7 @@ type frame struct {
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below base
-	// concatResumeStackIndex is the stack slot of the last operand of a
+	// interruptedConcatSlot is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
 	interruptedConcatSlot int32
 	resultTarget          returnValueDestination
@@ -66,16 +66,16 @@ type frame struct {
 // how the caller continues.
 type returnValueDestination struct {
 	firstStackSlot      int32
-	expectedResultCount int32 // or allResults
+	expectedResultCount int32 // or variableResultCount
 	actionAfterReturn   postReturnAction
 }
 
 const variableResultCount = -1
 
-// A callContinuationKind identifies the work that remains in the calling
-// function when a Lua call returns, such as finishing a pcall. The interpreter
-// stores this as data instead of waiting for the call in Go code, because a
-// coroutine may yield during the call and Go code cannot be suspended.
+// A postReturnAction identifies the work that remains in the calling function
+// when a Lua call returns, such as finishing a pcall. The interpreter stores
+// this as data instead of waiting for the call in Go code, because a coroutine
+// may yield during the call and Go code cannot be suspended.
 type postReturnAction uint8
 
 const (
@@ -197,8 +197,8 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	}
 }
 
-// insertCallMetamethod prepares a call of a value that is not a function. It
-// inserts the value's __call metamethod at the given stack slot, so that the
+// redirectToCallMetamethod prepares a call of a value that is not a function.
+// It inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
 func (t *Thread) redirectToCallMetamethod(slot int) *luaOrNativeFunction {
 	v := t.stack[slot]

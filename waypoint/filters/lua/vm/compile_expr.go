@@ -75,8 +75,8 @@ func (c *compiler) pushExpr(e *expr) int {
 }
 
 // pushAllExprs evaluates a list of expressions into consecutive registers. It
-// returns the number of values, or allResults if the last expression has a
-// variable number of values.
+// returns the number of values, or variableResultCount if the last expression
+// has a variable number of values.
 func (c *compiler) pushAllExprs(list []*expr) int32 {
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
@@ -88,8 +88,8 @@ func (c *compiler) pushAllExprs(list []*expr) int32 {
 	return int32(len(list))
 }
 
-// pushExactlyNValues evaluates a list of expressions into exactly n registers.
-// It drops extra values and pads with nil.
+// compileExprsIntoNRegisters evaluates a list of expressions into exactly n
+// registers. It drops extra values and pads with nil.
 func (c *compiler) compileExprsIntoNRegisters(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.ensureRegisterCount(end, line)

@@ -182,10 +182,10 @@ func (t *Thread) executeFrame(f *frame) {
 	}
 }
 
-// actualArgOrResultCount returns the number of arguments or results that the
+// resolveVariableValueCount returns the number of arguments or results that the
 // instruction operand n specifies. That is normally n itself. The special value
-// allResults means all values from the stack index first to the top of the
-// stack.
+// variableResultCount means all values from the stack index first to the top of
+// the stack.
 func (t *Thread) resolveVariableValueCount(n int32, first int) int {
 	if n == variableResultCount {
 		return t.stackTop - first

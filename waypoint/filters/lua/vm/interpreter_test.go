@@ -150,10 +150,10 @@ func TestLanguageEdgeCases(t *testing.T) {
 	}
 }
 
-// TestTableMatchesModel verifies that no value is lost when integer keys move
-// between a Lua table's array part and its hash part. It applies the same
-// random writes to two tables and compares them. The second table uses string
-// keys, so its entries never move.
+// TestTableKeepsValuesMovedBetweenArrayAndHash verifies that no value is lost
+// when integer keys move between a Lua table's array part and its hash part. It
+// applies the same random writes to two tables and compares them. The second
+// table uses string keys, so its entries never move.
 func TestTableKeepsValuesMovedBetweenArrayAndHash(t *testing.T) {
 	const source = `math.randomseed(1)
 		for round = 1, 60 do

@@ -390,7 +390,8 @@ func collectGarbage(t *Thread) int {
 	return t.Return(Int(0))
 }
 
-// newproxyUserdata is the data of a userdata object that newproxy has created.
+// emptyUserdataPayload is the data of a userdata object that newproxy has
+// created.
 type emptyUserdataPayload struct{}
 
 func baseNewproxy(t *Thread) int {

@@ -35,9 +35,10 @@ const (
 	frameSize       = int(unsafe.Sizeof(frame{}))
 )
 
-// memoryOverdraftBytes is the number of bytes that a Lua state may allocate in
-// addition to the memory that it has reserved from its [Budget]. It lets small
-// scripts keep running while large requests have exhausted the budget.
+// maxBytesBeyondReservation is the number of bytes that a Lua state may
+// allocate in addition to the memory that it has reserved from its [Budget]. It
+// lets small scripts keep running while large requests have exhausted the
+// budget.
 const maxBytesBeyondReservation = 32 << 10
 
 // A memoryUsageTracker tracks the memory of a State. All sizes are in bytes.
@@ -72,7 +73,7 @@ func (s *State) measureHeapAndReserveBytes(n int) {
 	s.usedBytes += n
 }
 
-// reserveMemoryWithHeadroom changes the amount of memory reserved from the
+// resizeMemoryReservation changes the amount of memory reserved from the
 // [Budget] to the given number of bytes plus some headroom. It returns false if
 // the memory is not available.
 func (s *State) resizeMemoryReservation(need int) bool {

@@ -25,11 +25,11 @@ func formatNumber(n float64) string {
 	return strconv.FormatFloat(n, 'g', 14, 64)
 }
 
-// formatTieAwayFromZero handles the case in which strconv and LuaJIT format a
-// number differently. If n is exactly halfway between two results, strconv may
-// round it toward zero, but LuaJIT always rounds away from zero. In that case
-// it returns LuaJIT's result and true. Otherwise it returns false. verb ('e' or
-// 'f') and precision are the same as in strconv.
+// formatRoundingHalfAwayFromZero handles the case in which strconv and LuaJIT
+// format a number differently. If n is exactly halfway between two results,
+// strconv may round it toward zero, but LuaJIT always rounds away from zero. In
+// that case it returns LuaJIT's result and true. Otherwise it returns false.
+// verb ('e' or 'f') and precision are the same as in strconv.
 func formatRoundingHalfAwayFromZero(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")

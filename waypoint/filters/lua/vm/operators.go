@@ -121,8 +121,8 @@ func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 	return Value{}, Value{}
 }
 
-// getIndexed stores object[key] in the stack slot dst. It returns false if it
-// started a metamethod call instead.
+// getFieldOrCallMetamethod stores object[key] in the stack slot dst. It returns
+// false if it started a metamethod call instead.
 func (t *Thread) getFieldOrCallMetamethod(object, key Value, dst int) (done bool) {
 	v, handler := t.lookupValueOrMetamethod(object, key)
 	if handler.IsNil() {
@@ -143,8 +143,8 @@ func (t *Thread) indexWithMetamethods(object, key Value) Value {
 	return t.Call(handler, v, key)
 }
 
-// setIndexed assigns v to object[key]. It returns false if it started a
-// metamethod call instead.
+// setFieldOrCallMetamethod assigns v to object[key]. It returns false if it
+// started a metamethod call instead.
 func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexMetamethodChain {
@@ -337,7 +337,7 @@ func (t *Thread) raiseConcatError(v Value, i int) {
 	t.typeError(v, "concatenate", noOperand)
 }
 
-// minConcatLenForSpareCapacity is the string length, in bytes, from which the
+// minStringLenToOverallocate is the string length, in bytes, from which the
 // result of a concatenation is allocated with spare capacity. A later
 // concatenation can then append to it without copying.
 const minStringLenToOverallocate = 256

@@ -345,8 +345,8 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	return n
 }
 
-// chargeComparisons counts n character comparisons against the running script's
-// limit on execution steps. Two comparisons cost one step.
+// addComparisonsToCPUUsage counts n character comparisons against the running
+// script's limit on execution steps. Two comparisons cost one step.
 func (p *patternMatcher) addComparisonsToCPUUsage(n int) {
 	p.pendingComparisonCount += n
 	p.thread.ChargeExecutionSteps(p.pendingComparisonCount / 2)

@@ -108,7 +108,7 @@ func (s *State) Globals() *Table { return s.globals }
 // threads created with [State.NewRootThread] must already be closed.
 func (s *State) Close() { s.trySetReservedMemory(0) }
 
-// bytesCopiedPerInstructionCost is the number of bytes that can be copied or
+// bytesCountedAsOneInstruction is the number of bytes that can be copied or
 // compared in about the time of one instruction.
 const bytesCountedAsOneInstruction = 32
 
@@ -125,7 +125,7 @@ func (s *State) ChargeExecutionSteps(n int) {
 // the running script's limit on execution steps.
 func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesCountedAsOneInstruction) }
 
-// chargeStepsForCompare counts the cost of comparing v with another value
+// addComparisonToCPUUsage counts the cost of comparing v with another value
 // against the running script's limit on execution steps.
 func (s *State) addComparisonToCPUUsage(v Value) {
 	if o := v.asLuaString(); o != nil {

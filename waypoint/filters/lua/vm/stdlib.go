@@ -146,7 +146,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	return pkg
 }
 
-// defineModule implements Lua 5.1's module(name, ...).
+// luaBuiltinModule implements Lua 5.1's module(name, ...).
 func luaBuiltinModule(t *Thread, loaded *Table) int {
 	name := t.CheckString(1)
 	m := loaded.Field(name).Table()

@@ -81,6 +81,7 @@ type stmt struct {
 	blocks                [][]*stmt
 }
 
-// syntaxNodeBytes is the memory charged for each syntax tree node while a chunk
-// is compiled, in bytes. It includes the code that is generated for the node.
+// estimatedBytesPerASTNode is the memory charged for each syntax tree node
+// while a chunk is compiled, in bytes. It includes the code that is generated
+// for the node.
 const estimatedBytesPerASTNode = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32

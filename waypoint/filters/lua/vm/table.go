@@ -115,9 +115,9 @@ func (t *Table) Get(key Value) Value {
 // Field returns the value of a string key, without metamethods.
 func (t *Table) Field(name string) Value { return t.Get((&luaString{text: name}).value()) }
 
-// Next returns the entry that follows key in a traversal, which starts with the
-// key nil. At the end it returns a nil key. It raises an error if key is not in
-// the table.
+// NextTableEntry returns the entry that follows key in a traversal, which
+// starts with the key nil. At the end it returns a nil key. It raises an error
+// if key is not in the table.
 func (t *Thread) NextTableEntry(table *Table, key Value) (next, value Value) {
 	position := 0 // counts through array and then through entries
 	if i, ok := arrayIndex(key, len(table.array)); ok {

@@ -8,17 +8,19 @@ import (
 
 // Value is a Lua value. The zero Value is nil.
 //
-// For a number, objectPtr points to numberTypeTag and kindOrNumberBits holds
-// the bits of the float64. For any other value, kindOrNumberBits holds the
-// [Kind] and objectPtr points to the object, if there is one. Unlike an
-// interface, this layout stores a number without allocating.
+// For a number, objectPtr points to sentinelForNumberValues and
+// typeTagOrFloatBits holds the bits of the float64. For any other value,
+// typeTagOrFloatBits holds the [Kind] and objectPtr points to the object, if
+// there is one. Unlike an interface, this layout stores a number without
+// allocating.
 type Value struct {
 	objectPtr          unsafe.Pointer
 	typeTagOrFloatBits uint64
 }
 
-// numberTypeTag marks a [Value] as a number: the Value's object pointer is set
-// to this variable's address. The variable itself is never read or written.
+// sentinelForNumberValues marks a [Value] as a number: the Value's object
+// pointer is set to this variable's address. The variable itself is never read
+// or written.
 var sentinelForNumberValues byte
 
 // Kind is the type of a Value.
@@ -170,7 +172,7 @@ func (s *luaString) cachedHash() uint32 {
 	return s.hash
 }
 
-// A luaStringWithInlineBytes stores a short string and its bytes in a single
+// An inlineShortString stores a short string and its bytes in a single
 // allocation.
 type inlineShortString struct {
 	luaString

@@ -74,7 +74,7 @@ type Fetcher struct {
 	// DefaultMaxModuleBytes applies.
 	MaxModuleBytes int64
 
-	// testBlockedAddr is treated like a cloud metadata address. Tests run a
+	// blockedAddrForTests is treated like a cloud metadata address. Tests run a
 	// server there, so that they never need to dial a real metadata service.
 	blockedAddrForTests netip.AddrPort
 }

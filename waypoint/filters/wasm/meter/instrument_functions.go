@@ -126,10 +126,10 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
-// conditionalTrapCode returns Wasm bytecode that pops an i32 from the stack and
-// traps if the value is not zero. Before trapping, the bytecode writes the code
-// reason to the exported global named [CPUBudgetGlobalName]. The host reads
-// that global to find out why the module trapped.
+// generateTrapIfNonZero returns Wasm bytecode that pops an i32 from the stack
+// and traps if the value is not zero. Before trapping, the bytecode writes the
+// code reason to the exported global named [CPUBudgetGlobalName]. The host
+// reads that global to find out why the module trapped.
 func (f *funcRewriter) generateTrapIfNonZero(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
@@ -151,7 +151,7 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	)...)
 }
 
-// emitCPUAccountingForBulkOp emits Wasm code that counts the next bulk memory
+// emitMeteringForBulkMemoryOp emits Wasm code that counts the next bulk memory
 // or table instruction against the CPU budget. Every 64 bytes written cost as
 // much as one loop iteration. The code reads the instruction's length operand
 // from the top of the stack and leaves it there.

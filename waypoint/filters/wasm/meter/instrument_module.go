@@ -9,7 +9,7 @@
 // Instead, a module is rewritten before it is compiled. Each loop iteration and
 // each function call is one round, and decrements a fuel counter. When the fuel
 // runs out, the code briefly returns to Go and starts a new slice of
-// [LoopsAndCallsPerTimeSlice] rounds. It traps when it has used as many slices
+// [OperationsPerCPUTimeSlice] rounds. It traps when it has used as many slices
 // as the global [CPUBudgetGlobalName] allows.
 package meter
 
@@ -23,7 +23,7 @@ import (
 
 // CPUBudgetGlobalName is the name of an i32 global that [Instrument] exports.
 // The global holds the module's remaining CPU budget, in slices of
-// [LoopsAndCallsPerTimeSlice] loop iterations and function calls. The host sets
+// [OperationsPerCPUTimeSlice] loop iterations and function calls. The host sets
 // it before each call.
 const CPUBudgetGlobalName = "gowaypoint.slices"
 
@@ -33,9 +33,9 @@ const CPUBudgetGlobalName = "gowaypoint.slices"
 // into the module.
 const StackSizeGlobalName = "gowaypoint.stack"
 
-// InitialCPUBudgetSlices is the CPU budget that a Wasm module starts with, in
+// CPUTimeSlicesAtStartup is the CPU budget that a Wasm module starts with, in
 // the global [CPUBudgetGlobalName]. It equals about a minute of CPU time. The
-// unit is [LoopsAndCallsPerTimeSlice] loop iterations or function calls. The
+// unit is [OperationsPerCPUTimeSlice] loop iterations or function calls. The
 // budget is enough for plugins that compile thousands of rules when they start.
 const CPUTimeSlicesAtStartup = 120_000
 
@@ -57,7 +57,7 @@ const (
 	maxTableGrowth = 1 << 16
 )
 
-// LoopsAndCallsPerTimeSlice is the number of loop iterations and function calls
+// OperationsPerCPUTimeSlice is the number of loop iterations and function calls
 // that a module may execute in one CPU time slice. A slice takes a fraction of
 // a millisecond, which is the longest that other goroutines may wait for the
 // CPU.
@@ -113,8 +113,8 @@ type moduleInfo struct {
 	importedFuncCount, importedGlobalCount uint32
 	definedGlobalCount                     uint32
 	hasMemory                              bool
-	// maxSizeCappedByTableIndex records for each table whether its maximum size
-	// has been lowered.
+	// isTableSizeCapped records for each table whether its maximum size has
+	// been lowered.
 	isTableSizeCapped []bool
 }
 
@@ -127,7 +127,7 @@ func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
 	return m.importedGlobalCount + m.definedGlobalCount
 }
 
-// timeSliceExpiredFuncIndex returns the index of the added Wasm function that
+// indexOfTimeSliceHandler returns the index of the added Wasm function that
 // runs whenever the module has used up a CPU time slice.
 func (m *moduleInfo) indexOfTimeSliceHandler() uint32 {
 	return m.importedFuncCount + uint32(len(m.typeIndexByFunc))
@@ -318,7 +318,7 @@ func (m *moduleInfo) readImports(r *binaryReader) {
 	}
 }
 
-// encodeSignedLEB128 returns the non-negative number v in signed LEB128
+// encodeUintAsSignedLEB128 returns the non-negative number v in signed LEB128
 // encoding.
 func encodeUintAsSignedLEB128(v uint32) (out []byte) {
 	for v >= 0x40 {

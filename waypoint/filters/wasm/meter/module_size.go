@@ -14,7 +14,8 @@ type ModuleSize struct {
 	MaxTableBytes int64
 }
 
-// Measure returns the [ModuleSize] of a module without copying or compiling it.
+// MeasureModuleSize returns the [ModuleSize] of a module without copying or
+// compiling it.
 func MeasureModuleSize(wasm []byte) (ModuleSize, error) {
 	const header, pageSize, elementSize = 8, 64 << 10, 8
 	if len(wasm) < header || string(wasm[:4]) != "\x00asm" {
