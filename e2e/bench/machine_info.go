@@ -1,9 +1,11 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -48,20 +50,24 @@ func DescribeCurrentMachine() Machine {
 	return m
 }
 
-// describeLoadAverage returns a sentence that explains the load average. A
-// machine counts as quiet if other processes used at most a quarter of its
-// CPUs.
-func (m Machine) describeLoadAverage() string {
-	load, err := strconv.ParseFloat(m.LoadAverage, 64)
-	if err != nil {
-		return "Its load before the run is unknown."
+// describeMachineLoad returns two sentences on how busy the machine was. The
+// load average also reflects work that ended before the run, such as a build,
+// so the CPU time that other processes used during the samples is reported too.
+func (r *Report) describeMachineLoad() string {
+	var percents []float64
+	for _, s := range r.Samples {
+		if s.Requests > 0 {
+			percents = append(percents, max(s.UnrelatedProcessCPUPercent, 0))
+		}
 	}
-	state := "quiet"
-	if load > float64(m.CPUs)/4 {
-		state = "busy"
+	text := fmt.Sprintf("Its one-minute load average at the start was %s.", cmp.Or(r.Machine.LoadAverage, "unknown"))
+	if len(percents) > 0 {
+		slices.Sort(percents)
+		below, _ := slices.BinarySearch(percents, 10)
+		text += fmt.Sprintf(" Other processes used %.1f%% of the proxy's CPU in the median sample, and at least 10%% "+
+			"in %d of %d samples.", percents[len(percents)/2], len(percents)-below, len(percents))
 	}
-	return fmt.Sprintf("It was %s in the minute before the run: on average, %.2f processes were running or "+
-		"waiting to run.", state, load)
+	return text
 }
 
 // describeCPUs returns a phrase such as "CPU 1" for a list of CPU numbers. An

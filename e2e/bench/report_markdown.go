@@ -26,7 +26,8 @@ floor is HAProxy as a plain TLS relay for the same bytes, which shows what the k
 		fmt.Fprintf(&b, "![CPU time per request and P99 latency against the request rate](%s)\n\n", ChartPath)
 	}
 	r.writeHeadlineTable(&b)
-	b.WriteString("\nA ratio is gowaypoint's value divided by the other proxy's. Lower is better, except for throughput.\n")
+	b.WriteString(
+		"\nA ratio is gowaypoint's value divided by the other proxy's. Lower is better, except for throughput.\n")
 	r.writeMethodologySection(&b)
 	r.writeTargetTable(&b)
 	r.writeResultTables(&b)
@@ -48,9 +49,13 @@ type summaryTableRow struct {
 func summaryTableRows() []summaryTableRow {
 	const fullLoad, lowLoad = "Full load, 396 concurrent requests", "Low load, 2,000 requests/s"
 	const cpuPerRequest = "CPU per request"
-	cpu, memory := printableMetric{valueFromSample: cpuMicros, decimalPlaces: 1}, printableMetric{valueFromSample: memoryMB, decimalPlaces: 1}
+	cpu, memory := printableMetric{valueFromSample: cpuMicros, decimalPlaces: 1},
+		printableMetric{valueFromSample: memoryMB, decimalPlaces: 1}
 	return []summaryTableRow{
-		{fullLoad, "Throughput", Scenario4Conns99Tunnels, printableMetric{valueFromSample: requestsPerSecond}, "requests/s"},
+		{
+			fullLoad, "Throughput", Scenario4Conns99Tunnels,
+			printableMetric{valueFromSample: requestsPerSecond}, "requests/s",
+		},
 		{fullLoad, cpuPerRequest, Scenario4Conns99Tunnels, cpu, "µs"},
 		{lowLoad, cpuPerRequest, ScenarioSmallRequests, cpu, "µs"},
 		{lowLoad, "P50 latency", ScenarioSmallRequests, newPrintableLatency(p50Millis), "ms"},
@@ -120,7 +125,7 @@ reference and not a strict minimum: a proxy with a different TLS library or I/O 
 - A proxy sustains a rate if it completes at least %d%% of the requests and uses less than %d%% of its CPU. Otherwise it
   is **saturated**. Its latency then measures its queue, so the report shows neither the latency nor a ratio.
 - Memory is the resident set size (RSS), or its peak in scenarios that measure body throughput.
-`, r.Command, m.StartTime.Format("2006-01-02"), m.CPUs, m.CPUModel, software, m.describeLoadAverage(),
+`, r.Command, m.StartTime.Format("2006-01-02"), m.CPUs, m.CPUModel, software, r.describeMachineLoad(),
 		describeCPUs(m.ProxyCPUs), describeCPUs(m.LoadGeneratorCPUs), r.MeasureSeconds, r.WarmupSeconds,
 		r.describeRounds(), minSustainedRatePercent, saturatedCPUPercent)
 }

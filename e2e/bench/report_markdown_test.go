@@ -47,7 +47,7 @@ func TestWriteMarkdown(t *testing.T) {
 		"](" + ChartPath + ")\n",
 		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | HAProxy floor | Ratio to Envoy | Ratio to floor |",
 		"| Full load, 396 concurrent requests | CPU per request | 9.0 µs | 100.0 µs | 3.0 µs | 0.090 | 3.00 |",
-		"It was quiet in the minute before the run: on average, 0.15 processes",
+		"Its one-minute load average at the start was 0.15.",
 		"Most scenarios ran for 1 round;",
 		"| CPU per request, 396 concurrent requests | ≤ 0.080 of Envoy's | 0.090 | 0.030 | - | missed |\n",
 		"| CPU per request, 5,000 requests/s | ≤ 0.300 of Envoy's | 0.251 | 0.201 | - | met |\n",
