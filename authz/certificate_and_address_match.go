@@ -119,7 +119,9 @@ func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText
 
 // matchPatternInPooledBuffer reports whether the bytes that appendText writes
 // match p. It uses a pooled buffer to avoid allocating a string.
-func (e *requestEvaluator) matchPatternInPooledBuffer(appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchPatternInPooledBuffer(
+	appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode,
+) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])

@@ -373,7 +373,9 @@ func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *policyLookupKey) lookupT
 // attribute value text. The argument position is the policy's index in the list
 // of policies, or an operand's index in an [Or] clause. Policies must be added
 // in ascending order of position.
-func (w *policyIndexTreeBuilder) addPolicyToLookupTable(keys map[string]policyOrGroupIndex, text string, position int32) {
+func (w *policyIndexTreeBuilder) addPolicyToLookupTable(
+	keys map[string]policyOrGroupIndex, text string, position int32,
+) {
 	to, ok := keys[text]
 	switch {
 	case !ok:

@@ -466,7 +466,8 @@ func (x *policyLookupKeyExtractor) extractFromMetadataMatcher(
 	switch t := t.(type) {
 	case *ValueString:
 		return x.extractFromStringPattern(indexedRequestAttribute{
-			kind: attrMetadata, ipAddressKind: Address(m.From), name: metadataAttributeName(m), clauseWithMetadataPath: m,
+			kind: attrMetadata, ipAddressKind: Address(m.From), name: metadataAttributeName(m),
+			clauseWithMetadataPath: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if topLevel {

@@ -216,7 +216,8 @@ func (x *policyLookupIndex) findFirstPolicyForString(
 	default:
 		for i := t.policiesByPrefixOrSuffix.longestMatch(
 			v); i >= 0; i = t.policiesByPrefixOrSuffix.parentIndexOfEachKey[i] {
-			bestPosition = x.findFirstMatchInTableEntry(e, t.policiesByPrefixOrSuffix.policiesByKeyIndex[i], bestPosition, r)
+			bestPosition = x.findFirstMatchInTableEntry(e, t.policiesByPrefixOrSuffix.policiesByKeyIndex[i],
+				bestPosition, r)
 		}
 	}
 	return bestPosition

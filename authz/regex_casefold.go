@@ -58,7 +58,8 @@ func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {
 		f.parseGroupOpenOrFlags()
 	case s[0] == ')':
 		if last := len(f.savedIgnoreCaseFlags) - 1; last >= 0 {
-			f.inCaseInsensitiveScope, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last], f.savedIgnoreCaseFlags[:last]
+			f.inCaseInsensitiveScope, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last],
+				f.savedIgnoreCaseFlags[:last]
 		}
 		f.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':

@@ -107,8 +107,9 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
-				Failure: e.failure,
+				Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource),
+				LastUpdated: e.lastUpdated,
+				Failure:     e.failure,
 			})
 		}
 	}

@@ -276,7 +276,9 @@ func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 // addMisconfigurationWarning adds a pitfall of the given kind to the result,
 // unless an identical one is already present. The argument field is the path of
 // the affected policy field, and args replace the placeholders in the messages.
-func (e *policyEnforcementAnalyzer) addMisconfigurationWarning(kind policyMisconfigurationKind, field string, args ...any) {
+func (e *policyEnforcementAnalyzer) addMisconfigurationWarning(
+	kind policyMisconfigurationKind, field string, args ...any,
+) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))

@@ -82,7 +82,8 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
 		t.addDenyRuleForMissingInput(path, p.clauseForMissingInput)
-		if err := t.appendRulesForBranch(fm.GetOnMatch(), copyAndAppendClauses(path, p.matchClause), depth); err != nil {
+		if err := t.appendRulesForBranch(fm.GetOnMatch(), copyAndAppendClauses(path, p.matchClause),
+			depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}

@@ -65,7 +65,8 @@ func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bo
 // value for the named proxy would depend on a saturated proxy.
 func (r *Report) isLatencyInvalidDueToOverload(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
-		return r.wasProxyOverloaded(scenarioName, proxyName) || t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)
+		return r.wasProxyOverloaded(scenarioName, proxyName) ||
+			t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)
 	})
 }
 

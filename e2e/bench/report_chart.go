@@ -48,7 +48,8 @@ func (r *Report) HasChart() bool {
 // as a hollow point, and its latency is omitted.
 func (r *Report) WriteChart(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" role="img">
+	fmt.Fprintf(&b,
+		`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" role="img">
 <title>CPU time per request and P99 latency against the request rate</title>
 %[3]s<rect width="100%%" height="100%%" rx="6"/>
 `, 2*chartPanelWidth, chartHeight, chartStyle)
@@ -81,7 +82,9 @@ type chartPoint struct {
 // was saturated.
 func (r *Report) chartSeries(proxyName string, q printableMetric) (points []chartPoint, saturatedRates []string) {
 	for _, s := range fixedRequestRateScenarios() {
-		p := chartPoint{s.OfferedRate, r.median(s.Name, proxyName, q.valueFromSample), r.wasProxyOverloaded(s.Name, proxyName)}
+		p := chartPoint{
+			s.OfferedRate, r.median(s.Name, proxyName, q.valueFromSample), r.wasProxyOverloaded(s.Name, proxyName),
+		}
 		if p.proxyOverloaded {
 			saturatedRates = append(saturatedRates, formatThousands(p.rate))
 		}

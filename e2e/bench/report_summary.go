@@ -116,7 +116,8 @@ func (r *Report) Summarize() {
 			s.CPURatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, cpuMicros)
 			s.RequestRateRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, requestsPerSecond)
 			s.MemoryRatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, memoryMB)
-			if first.OfferedRate > 0 && !r.wasProxyOverloaded(scenario, proxy) && !r.wasProxyOverloaded(scenario, reference) {
+			if first.OfferedRate > 0 && !r.wasProxyOverloaded(scenario, proxy) &&
+				!r.wasProxyOverloaded(scenario, reference) {
 				s.P99LatencyRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, p99Millis)
 			}
 		}

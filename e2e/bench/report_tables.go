@@ -50,7 +50,8 @@ func (r *Report) resultTables() []resultTable {
 	memory, anonymous := values("Memory (MB)", memoryMB, 1), values("Anonymous memory (MB)", anonymousMemoryMB, 1)
 	return []resultTable{
 		{
-			"Requests", "Context switches and allocations are per request. Allocations are counted only for gowaypoint, " +
+			"Requests", "Context switches and allocations are per request. Allocations are counted only for " +
+				"gowaypoint, " +
 				"and not in open loops.",
 			func(s *Sample) bool { return s.RequestsPerSec > 0 },
 			[]resultColumn{
@@ -63,7 +64,8 @@ func (r *Report) resultTables() []resultTable {
 			"Latency", "Only open loops are listed, because in a closed loop each proxy runs at a different rate.",
 			func(s *Sample) bool { return s.OfferedRate > 0 },
 			[]resultColumn{
-				r.valueColumn("P50 (ms)", newPrintableLatency(p50Millis)), r.valueColumn("P99 (ms)", newPrintableLatency(p99Millis)),
+				r.valueColumn("P50 (ms)", newPrintableLatency(p50Millis)),
+				r.valueColumn("P99 (ms)", newPrintableLatency(p99Millis)),
 				r.valueColumn("P99.9 (ms)", newPrintableLatency(p999Millis)),
 				r.ratioColumn("P99 ratio to Envoy", ProxyEnvoy, newPrintableLatency(p99Millis)),
 				r.ratioColumn("P99 ratio to floor", ProxyHAProxy, newPrintableLatency(p99Millis)),
@@ -99,7 +101,8 @@ func (r *Report) resultTables() []resultTable {
 			"Configuration", "",
 			func(s *Sample) bool { return s.TimeToReadySeconds > 0 },
 			[]resultColumn{
-				values("Startup (s)", startupSeconds, 2), values("Endpoint change (ms)", millisToApplyEndpointUpdate, 1),
+				values("Startup (s)", startupSeconds, 2),
+				values("Endpoint change (ms)", millisToApplyEndpointUpdate, 1),
 				values("New service (ms)", millisToApplyNewService, 0), memory, anonymous,
 			},
 		},
@@ -181,7 +184,8 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric)
 	switch {
 	case v == 0:
 		return noValue
-	case q.hideIfProxyOverloaded && (r.wasProxyOverloaded(scenarioName, ProxyWaypoint) || r.wasProxyOverloaded(scenarioName, otherProxy)):
+	case q.hideIfProxyOverloaded &&
+		(r.wasProxyOverloaded(scenarioName, ProxyWaypoint) || r.wasProxyOverloaded(scenarioName, otherProxy)):
 		return saturatedValue
 	case v < 0.2: // two decimals would be too coarse
 		return formatNumber(v, 3)

@@ -157,7 +157,8 @@ func Scenarios() []Scenario {
 			slowWithEnvoy:   n == 10_000, runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(scenarios, fixedRequestRateScenarios(), idleCPUScenarios(), http2Scenarios(), fairnessScenarios(),
+	return slices.Concat(scenarios, fixedRequestRateScenarios(), idleCPUScenarios(), http2Scenarios(),
+		fairnessScenarios(),
 		tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }

@@ -47,10 +47,13 @@ func manyServicesScenarios() []Scenario {
 	var scenarios []Scenario
 	for _, n := range []int{1, 1000, 10_000} {
 		scenarios = append(scenarios, Scenario{
-			Name:            "services-" + strconv.Itoa(n),
-			Description:     fmt.Sprintf("startup, memory and configuration updates with services (%s in all)", formatThousands(n)),
+			Name: "services-" + strconv.Itoa(n),
+			Description: fmt.Sprintf("startup, memory and configuration updates with services (%s in all)",
+				formatThousands(n)),
 			OnlyInFullSuite: n != 10_000, slowWithEnvoy: true,
-			customMeasureFunc: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
+			customMeasureFunc: func(
+				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
+			) (*Sample, error) {
 				return l.measureManyServices(ctx, kind, s, n)
 			},
 		})
@@ -100,7 +103,8 @@ func (l *Lab) measureManyServices(
 		defer m.backends[i].Close()
 	}
 	config := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: m.runningBackendIPs[0], VIP: testmesh.ServiceVIP(0), Policy: scenario.Policy,
+		ListenIP: l.loopbackAddr(3), PodIP: m.runningBackendIPs[0], VIP: testmesh.ServiceVIP(0),
+		Policy: scenario.Policy,
 	}
 	m.resources, err = testmesh.MultiServiceWaypointConfig{
 		Config: config, ServiceCount: n, PodAddr: m.podIPForService, OmitIstioExtensions: kind.IsEnvoy,
@@ -189,7 +193,9 @@ func (m *largeMeshBenchmark) run(
 		return fmt.Errorf("changing an endpoint: %w", err)
 	}
 	var profiling sync.WaitGroup // idle unless profiling is enabled
-	profiling.Go(func() { m.lab.saveProfile(proxy, sample, "profile", addedServiceCount*m.pauseBetweenAddingServices()) })
+	profiling.Go(func() {
+		m.lab.saveProfile(proxy, sample, "profile", addedServiceCount*m.pauseBetweenAddingServices())
+	})
 	service, err := m.timeServiceAdditions(ctx)
 	profiling.Wait()
 	if err != nil {

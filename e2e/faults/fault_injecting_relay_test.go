@@ -248,7 +248,8 @@ func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 		case n == 0, l.blackholed.Load():
 		case t != nil && t.kind == faultSlow:
 			err = errors.Join(err, writeSlowly(l.waypointConn, b[:n]))
-		case t != nil && (t.timing == faultOnNextData || t.timing == faultMidBody && passed > bytesRelayedBeforeBodyFault):
+		case t != nil &&
+			(t.timing == faultOnNextData || t.timing == faultMidBody && passed > bytesRelayedBeforeBodyFault):
 			before := 0
 			if t.timing == faultMidBody {
 				before = max(n-(passed-bytesRelayedBeforeBodyFault), 0)

@@ -187,7 +187,8 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 // policy that package authz/istio accepts, it records the disagreement in
 // differences.
 func checkIstiodRejections(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationMismatchesWithIstiod,
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response,
+	differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	accepted := 0
@@ -205,7 +206,8 @@ func checkIstiodRejections(
 		if !rejected {
 			continue
 		}
-		if _, err := q.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: testMeshes(t)[0],
+		if _, err := q.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i},
+			Mesh:  testMeshes(t)[0],
 			Chain: filterChainsUnderTest[0]},
 			release.Version); err == nil {
 			differences.add("taken by us, though istiod refuses it", e.String(), reason)
@@ -237,7 +239,8 @@ func usesFeatureOlderIstioRejects(e *SamplePolicy) bool {
 // If authz/istio returns an error for a case, the disagreement is recorded in
 // differences. If differences is nil, the test fails instead.
 func compareFilterChains(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response, differences *validationMismatchesWithIstiod,
+	t *testing.T, release Release, q *testCaseBatch, response *builder.Response,
+	differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0

@@ -83,7 +83,9 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 	}); err != nil {
 		return nil, err
 	}
-	outbound := &ztun.Outbound{Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox)}
+	outbound := &ztun.Outbound{
+		Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox),
+	}
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 

@@ -66,12 +66,15 @@ func (m *goModule) buildMutantTestBinary(
 		return nil, err
 	}
 	for name := range strings.FieldsSeq(string(names)) {
-		u.baselineRunsFastestFirst = append(u.baselineRunsFastestFirst, &unmutatedTestRun{name: name, mutationsReachedByTest: map[int]bool{}})
+		u.baselineRunsFastestFirst = append(u.baselineRunsFastestFirst,
+			&unmutatedTestRun{name: name, mutationsReachedByTest: map[int]bool{}})
 	}
 	err = forEachParallel(u.baselineRunsFastestFirst, 2*jobs, func(t *unmutatedTestRun) error {
 		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
 	}) // many tests spend their time waiting
-	slices.SortFunc(u.baselineRunsFastestFirst, func(a, b *unmutatedTestRun) int { return cmp.Compare(a.duration, b.duration) })
+	slices.SortFunc(u.baselineRunsFastestFirst, func(a, b *unmutatedTestRun) int {
+		return cmp.Compare(a.duration, b.duration)
+	})
 	return u, err
 }
 

@@ -55,12 +55,13 @@ each replica. The output reports how many were skipped.
 			if err := (tap.Filter{Status: status}).Check(); err != nil {
 				return usageError{err}
 			}
-			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw),
-					func(coverage *admin.ReplicaQuerySummary) {
-						fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
-					})
-			})
+			return target.connectToWaypointPodsAndRun(cmd, args,
+				func(ctx context.Context, set *replicas.WaypointPodTracker) error {
+					return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw),
+						func(coverage *admin.ReplicaQuerySummary) {
+							fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
+						})
+				})
 		},
 	}
 	target.registerIncludingAdminAddress(c)

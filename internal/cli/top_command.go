@@ -51,11 +51,12 @@ client is watching, so the first figures appear after one interval.
 			if base != "" {
 				return o.run(cmd.Context(), cmd.OutOrStdout(), newStatsSamplerForAdminURL(base))
 			}
-			return target.connectToWaypointPodsAndRun(cmd, args, func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopEndpointResponse, error) {
-					return set.MergedTopSnapshot(ctx), nil
+			return target.connectToWaypointPodsAndRun(cmd, args,
+				func(ctx context.Context, set *replicas.WaypointPodTracker) error {
+					return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopEndpointResponse, error) {
+						return set.MergedTopSnapshot(ctx), nil
+					})
 				})
-			})
 		},
 	}
 	target.registerIncludingAdminAddress(c)

@@ -151,7 +151,8 @@ func (t *Tracer) applyProviderConfig(c *tracev3.Tracing_Http, report func(string
 		if err := config.UnmarshalTo(o); err != nil {
 			return err
 		}
-		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true, dynatraceMaxTracesPerMinute(o.GetSampler())
+		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true,
+			dynatraceMaxTracesPerMinute(o.GetSampler())
 		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
 		t.exporter, err = t.provider.acquireExporter(c, func() (*spanExporter, error) {

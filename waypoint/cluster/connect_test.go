@@ -63,15 +63,16 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	}
 	invalid := podEndpoint(1)
 	invalid.ConfigErr = errors.New("a socket that is not known")
-	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeKubernetesNode, h *Host) {
-		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
-			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
-		}
-		if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
-			f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
-			f.t.Errorf("or picked: %v", err)
-		}
-	})
+	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}},
+		func(f *fakeKubernetesNode, h *Host) {
+			if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
+				f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
+			}
+			if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
+				f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
+				f.t.Errorf("or picked: %v", err)
+			}
+		})
 }
 
 // dialerFunc adapts a function to the dialer interface in [Options].

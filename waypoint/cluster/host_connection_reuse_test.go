@@ -208,15 +208,16 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.pushConfig(func(*compiled.Cluster) {})
 				f.checkRequestUsesConn(h, nil, "3")
 			})
-			runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-				f.checkRequestUsesConn(h, nil, "1")
-				f.pushConfig(c.change)
-				f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
-				time.Sleep(time.Minute)
-				if n := h.Stats.ConnectActive.Load(); n != 1 {
-					f.t.Errorf("%d connections of HTTP/2", n)
-				}
-			})
+			runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
+				func(f *fakeKubernetesNode, h *Host) {
+					f.checkRequestUsesConn(h, nil, "1")
+					f.pushConfig(c.change)
+					f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
+					time.Sleep(time.Minute)
+					if n := h.Stats.ConnectActive.Load(); n != 1 {
+						f.t.Errorf("%d connections of HTTP/2", n)
+					}
+				})
 		})
 	}
 }
@@ -335,13 +336,14 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			})
 		})
 	}
-	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-		f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
-		if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
-			f.manager.TunnelConnCount() != 0 {
-			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
-		}
-	})
+	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
+		func(f *fakeKubernetesNode, h *Host) {
+			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
+			if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
+				f.manager.TunnelConnCount() != 0 {
+				f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
+			}
+		})
 }
 
 // TestUnusedOriginalDstHostsExpire verifies that an ORIGINAL_DST host is
@@ -427,21 +429,22 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			}
 			busy.Release()
 		})
-	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i < maxIdleDedicatedConnsPerHost; i++ {
-			go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
+	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
+		func(f *fakeKubernetesNode, h *Host) {
+			for i := 1; i < maxIdleDedicatedConnsPerHost; i++ {
+				go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
+				synctest.Wait()
+			}
+			f.checkRequestUsesConn(h, name(100), "100")
+			f.checkRequestUsesConn(h, name(100), "100")
+			f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
+			time.Sleep(30 * time.Second)
 			synctest.Wait()
-		}
-		f.checkRequestUsesConn(h, name(100), "100")
-		f.checkRequestUsesConn(h, name(100), "100")
-		f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
-		time.Sleep(30 * time.Second)
-		synctest.Wait()
-		if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConnsPerHost ||
-			f.tunnels[99].closeDescription == "" {
-			f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
-		}
-	})
+			if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConnsPerHost ||
+				f.tunnels[99].closeDescription == "" {
+				f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
+			}
+		})
 }
 
 func TestResponseHeaderLimits(t *testing.T) {

@@ -73,17 +73,18 @@ func TestTunnelsShareAConnection(t *testing.T) {
 func TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway(t *testing.T) {
 	limited := podEndpoint(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
-	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *fakeKubernetesNode, h *Host) {
-		first, second := f.openTunnel(h), f.openTunnel(h)
-		time.Sleep(time.Minute)
-		f.checkHBONEConnCounts(1, 1, 0)
-		_, _ = first.Close(), second.Close()
-		_ = f.openTunnel(h).Close()
-		time.Sleep(4 * time.Minute)
-		f.checkHBONEConnCounts(2, 1, 1)
-		time.Sleep(7 * time.Minute)
-		f.checkHBONEConnCounts(2, 0, 0)
-	})
+	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}},
+		func(f *fakeKubernetesNode, h *Host) {
+			first, second := f.openTunnel(h), f.openTunnel(h)
+			time.Sleep(time.Minute)
+			f.checkHBONEConnCounts(1, 1, 0)
+			_, _ = first.Close(), second.Close()
+			_ = f.openTunnel(h).Close()
+			time.Sleep(4 * time.Minute)
+			f.checkHBONEConnCounts(2, 1, 1)
+			time.Sleep(7 * time.Minute)
+			f.checkHBONEConnCounts(2, 0, 0)
+		})
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		old := f.openTunnel(h)
 		go f.serverConns[0].Shutdown(0)

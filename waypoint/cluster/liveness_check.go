@@ -162,7 +162,9 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	for _, h := range v.hosts {
 		e := &h.liveness.responseHistory
 		atLastResponse := h.requestCountAtLastResponse.Load()
-		now := requestAndResponseCounts{respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
+		now := requestAndResponseCounts{
+			respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load(),
+		}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++

@@ -110,7 +110,8 @@ func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterCha
 	}
 	p := c.compileTunnelingListener(c.listener, fc, c.opt.LocalPeerBaggageHeader)
 	c.result.fieldSupportStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...)); err != nil &&
+	if err := errors.Join(chain.validationErr,
+		checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...)); err != nil &&
 		p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}

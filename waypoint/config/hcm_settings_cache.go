@@ -32,7 +32,8 @@ type compiledSettingsCache struct {
 
 func newCompiledSettingsCache() *compiledSettingsCache {
 	return &compiledSettingsCache{
-		httpConnManagersByConfig: map[string]*filterChainCompiler{}, clusterSettingsByConfig: map[string]*compiledClusterSettings{},
+		httpConnManagersByConfig: map[string]*filterChainCompiler{},
+		clusterSettingsByConfig:  map[string]*compiledClusterSettings{},
 	}
 }
 
@@ -72,7 +73,8 @@ func (c *filterChainCompiler) compileHCM(raw []byte) {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.configTypeByFilterName, c.disabledFilters, c.accessControlInfoPerFilter = m.configTypeByFilterName, m.disabledFilters,
+	c.configTypeByFilterName, c.disabledFilters, c.accessControlInfoPerFilter = m.configTypeByFilterName,
+		m.disabledFilters,
 		m.accessControlInfoPerFilter
 	c.compileRoutes(routes, &h)
 	c.protosFromOtherResources = append(c.protosFromOtherResources, routes)
@@ -95,7 +97,8 @@ func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCo
 	}
 	x.compileHCMOptions(manager)
 	x.chainBeingBuilt.xdsFieldStats = []*xdsFieldSupportStats{
-		c.dependencyRecorder.fieldCounter.countFields(x.protoAnyDecoder, append(x.protosFromOtherResources, manager)...),
+		c.dependencyRecorder.fieldCounter.countFields(x.protoAnyDecoder,
+			append(x.protosFromOtherResources, manager)...),
 	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.

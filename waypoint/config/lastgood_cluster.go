@@ -74,7 +74,8 @@ func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledCluster
 			h.stopWaitingForSecretsAt = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.fallbackToOlderVersion != nil && !previous.fallbackToOlderVersion.stopWaitingForSecretsAt.IsZero() {
+			if previous.fallbackToOlderVersion != nil &&
+				!previous.fallbackToOlderVersion.stopWaitingForSecretsAt.IsZero() {
 				h.stopWaitingForSecretsAt = previous.fallbackToOlderVersion.stopWaitingForSecretsAt
 			}
 			if h.hasSecretWaitTimedOut() {
@@ -172,7 +173,8 @@ func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
 // and they have now arrived, or the wait has timed out.
 func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) bool {
 	return b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 &&
-		(b.fallbackToOlderVersion.hasSecretWaitTimedOut() || g.checkSecrets(b.fallbackToOlderVersion.awaitedSecrets) == nil)
+		(b.fallbackToOlderVersion.hasSecretWaitTimedOut() ||
+			g.checkSecrets(b.fallbackToOlderVersion.awaitedSecrets) == nil)
 }
 
 // NextWarmingDeadline returns the earliest time at which a cluster stops
@@ -182,7 +184,8 @@ func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) 
 func (c *Compiler) NextWarmingDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.clustersAwaitingSecrets {
-		if until := c.clusters[name].settingsWithoutEndpoints.fallbackToOlderVersion.stopWaitingForSecretsAt; !until.IsZero() &&
+		fallback := c.clusters[name].settingsWithoutEndpoints.fallbackToOlderVersion
+		if until := fallback.stopWaitingForSecretsAt; !until.IsZero() &&
 			(next.IsZero() || until.Before(next)) {
 			next = until
 		}

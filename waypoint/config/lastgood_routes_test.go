@@ -185,7 +185,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.UnappliedResources)
 			}
 			if serves != all {
-				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion || !b[0].ShouldReportToIstiod ||
+				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion ||
+					!b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("the report has %+v", b)
 				}
@@ -235,7 +236,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			prependFilters(newDenyFilter(t, "new", anyPrincipal)),
 		},
 		"beside an unknown filter": {
-			both(replaced, prependFilters(newHTTPFilter(t, "typo", newEmptyFilterConfigOfType(t, "example.com.Typo")))), nil,
+			both(replaced, prependFilters(newHTTPFilter(t, "typo", newEmptyFilterConfigOfType(t, "example.com.Typo")))),
+			nil,
 		},
 		"beside another mistake": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
 		"beside a new way in": {
@@ -299,7 +301,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				if chains, _ = p.compile(); chains[helloworldClusterName] != held {
 					t.Error("a push that is about others changes it")
 				}
-				p.editHTTPConnManager(helloworldClusterName, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
+				p.editHTTPConnManager(helloworldClusterName,
+					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
 				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 					chains[helloworldClusterName].HTTP.ServerName != "newer" {
 					t.Error("the next push with the same mistake takes it down, or is not in force")

@@ -167,7 +167,8 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	}
 	check := NewResourceValidator()
 	for range 2 { // the second run hits the cache
-		problems := check.validateResourceAndChains(TypeEndpoint, helloworldClusterName, marshalResource(t, cla).Serialized)
+		problems := check.validateResourceAndChains(TypeEndpoint, helloworldClusterName,
+			marshalResource(t, cla).Serialized)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)

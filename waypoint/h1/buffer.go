@@ -43,7 +43,7 @@ func putBuffer(b *connBuffer) {
 func (b *connBuffer) unread() []byte { return b.data[b.readPos:] }
 
 // growthNeededForNextRead returns the number of additional bytes that the next
-// call of [buffer.fill] will allocate. It returns 0 if the buffer has free
+// call of [connBuffer.fill] will allocate. It returns 0 if the buffer has free
 // space before or after the unread bytes.
 func (b *connBuffer) growthNeededForNextRead() int64 {
 	if len(b.data) < cap(b.data) || b.readPos > 0 {

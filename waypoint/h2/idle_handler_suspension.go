@@ -93,7 +93,8 @@ func (t tunnel) SetIdleTimeout(after time.Duration) {
 // scheduleIdleStreamCheck calls [Options.OnStreamHandlerIdle], unless it has
 // been called since the last call of ReleaseGoroutinesOfIdleStreams.
 func (c *Conn) scheduleIdleStreamCheck() {
-	if c.opts.OnStreamHandlerIdle != nil && !c.isIdleStreamCheckPending.Load() && !c.isIdleStreamCheckPending.Swap(true) {
+	if c.opts.OnStreamHandlerIdle != nil && !c.isIdleStreamCheckPending.Load() &&
+		!c.isIdleStreamCheckPending.Swap(true) {
 		c.opts.OnStreamHandlerIdle()
 	}
 }

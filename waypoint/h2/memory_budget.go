@@ -188,14 +188,14 @@ func (b *MemoryBudget) TryReserve(n int64) bool {
 // limit. Unlike TryReserve, it must not be called on a nil MemoryBudget.
 func (b *MemoryBudget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 
-// Release frees n bytes that were reserved by [Budget.Hold].
+// Release frees n bytes that were reserved by [MemoryBudget.TryReserve].
 func (b *MemoryBudget) Release(n int64) {
 	if b != nil && n != 0 {
 		b.bytesReservedByCallers.Add(-n)
 	}
 }
 
-// HeldBytes returns the number of bytes currently reserved by [Budget.Hold].
+// HeldBytes returns the number of bytes currently reserved by [MemoryBudget.TryReserve].
 func (b *MemoryBudget) HeldBytes() int64 { return b.bytesReservedByCallers.Load() }
 
 // shouldShrinkWindows reports whether received but unread data, across all

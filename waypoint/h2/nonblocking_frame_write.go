@@ -61,11 +61,13 @@ func (d *inlineWriteState) updateAllowanceOnFlush() {
 	case 0: // control frames reveal nothing about the load
 		return
 	case 1:
-		d.consecutiveOneFrameFlushes = min(d.consecutiveOneFrameFlushes+1, batchesBeforeDirectWrites+maxDirectWritesPerBatch)
+		d.consecutiveOneFrameFlushes = min(d.consecutiveOneFrameFlushes+1,
+			batchesBeforeDirectWrites+maxDirectWritesPerBatch)
 	default:
 		d.consecutiveOneFrameFlushes = 0
 	}
-	d.queuedHeadersAndDataFrames, d.inlineWritesAllowed = 0, max(d.consecutiveOneFrameFlushes-batchesBeforeDirectWrites, 0)
+	d.queuedHeadersAndDataFrames, d.inlineWritesAllowed = 0,
+		max(d.consecutiveOneFrameFlushes-batchesBeforeDirectWrites, 0)
 }
 
 // canWriteDirectly reports whether a stream that has just appended a frame to

@@ -128,7 +128,8 @@ func (s *Stream) updateEstimateOfBytesPeerRead() {
 	}
 	w.framesReceivedAtStartOfReply = frames
 	w.bytesAssumedReadByPeer = max(w.bytesAssumedReadByPeer,
-		min(w.unackedBytesAtStartOfReply, max(w.largestSendWindowSeen/3, min(h.largestWindowUpdateIncrement, w.largestSendWindowSeen/2))))
+		min(w.unackedBytesAtStartOfReply,
+			max(w.largestSendWindowSeen/3, min(h.largestWindowUpdateIncrement, w.largestSendWindowSeen/2))))
 	w.unackedBytesAtStartOfReply = w.largestSendWindowSeen - w.window
 }
 

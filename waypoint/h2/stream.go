@@ -385,7 +385,8 @@ func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.availableShareOfConnWindow(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.availableShareOfConnWindow(),
+			int64(min(o.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k

@@ -123,7 +123,8 @@ func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.updateEstimateOfBytesPeerRead(); s.send.bytesAssumedReadByPeer != step.read || s.send.largestSendWindowSeen != step.most {
+		if s.updateEstimateOfBytesPeerRead(); s.send.bytesAssumedReadByPeer != step.read ||
+			s.send.largestSendWindowSeen != step.most {
 			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.bytesAssumedReadByPeer,
 				s.send.largestSendWindowSeen,
 				step.read, step.most)
@@ -240,9 +241,11 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{
-			size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read, hasPreviousRateSample: !c.first,
+			size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read,
+			hasPreviousRateSample: !c.first,
 		}
-		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want || w.throughputSampleStartNanos != c.since ||
+		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want ||
+			w.throughputSampleStartNanos != c.since ||
 			!w.hasPreviousRateSample || (w.bytesReadInCurrentSample == 0) != (c.since == c.now) {
 			t.Errorf("%+v: wants %d, %+v", c, got, w)
 		}

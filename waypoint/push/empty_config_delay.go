@@ -70,7 +70,8 @@ func (w *emptyConfigDelayer) computeRemainingDelay(
 		w.delayedUpdateForReport = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.applyEmptyConfigAt, w.receivedOnXDSStreamID, w.wasResentAfterReconnect = time.Now().Add(w.delay), stream, false
+		w.applyEmptyConfigAt, w.receivedOnXDSStreamID, w.wasResentAfterReconnect = time.Now().Add(w.delay),
+			stream, false
 	case w.wasResentAfterReconnect || !time.Now().Before(w.applyEmptyConfigAt):
 		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
 			"confirmed", w.wasResentAfterReconnect)

@@ -23,15 +23,21 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 	}{
 		"nothing": {noListener, func(*emptyConfigDelayer) {}, false},
 		"the same stream says it": {
-			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1) },
+			noListener, func(w *emptyConfigDelayer) {
+				w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 1)
+			},
 			false,
 		},
 		"another stream says it": {
-			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2) },
+			noListener, func(w *emptyConfigDelayer) {
+				w.confirmEmptyConfig(xdsclient.TypeListener, full, noListener, 2)
+			},
 			true,
 		},
 		"another stream, another type": {
-			noListener, func(w *emptyConfigDelayer) { w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2) },
+			noListener, func(w *emptyConfigDelayer) {
+				w.confirmEmptyConfig(xdsclient.TypeCluster, full, noListener, 2)
+			},
 			false,
 		},
 		"another stream has them": {
@@ -45,7 +51,9 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 		"most of the time passes": {
 			noListener, func(*emptyConfigDelayer) { time.Sleep(delayBeforeApplyingEmptyConfig - time.Second) }, false,
 		},
-		"all of it passes": {noListener, func(*emptyConfigDelayer) { time.Sleep(delayBeforeApplyingEmptyConfig) }, true},
+		"all of it passes": {
+			noListener, func(*emptyConfigDelayer) { time.Sleep(delayBeforeApplyingEmptyConfig) }, true,
+		},
 		"they come back in between": {
 			noListener, func(w *emptyConfigDelayer) {
 				time.Sleep(delayBeforeApplyingEmptyConfig)

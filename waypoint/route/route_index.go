@@ -103,7 +103,8 @@ func newRouteIndex(routes []*Route) *routeLookupIndex {
 
 func (x *routeLookupIndex) ensureIndexForAttribute(k literalMatchCondition) *singleAttributeRouteIndex {
 	for i := range x.indexPerRequestAttribute {
-		if p := &x.indexPerRequestAttribute[i]; p.attributeKind == k.kind && p.headerOrQueryParamName == k.headerOrQueryName {
+		if p := &x.indexPerRequestAttribute[i]; p.attributeKind == k.kind &&
+			p.headerOrQueryParamName == k.headerOrQueryName {
 			return p
 		}
 	}

@@ -53,7 +53,8 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	for expr, want := range map[string][2]string{
 		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
 	} {
-		if e, err := compileRegexMatcher(expr); err != nil || [2]string{e.requiredPrefix, e.substringRequiredByRegexp} != want {
+		if e, err := compileRegexMatcher(expr); err != nil ||
+			[2]string{e.requiredPrefix, e.substringRequiredByRegexp} != want {
 			t.Errorf("%s: begins with %q, has %q; %v", expr, e.requiredPrefix, e.substringRequiredByRegexp, err)
 		}
 	}

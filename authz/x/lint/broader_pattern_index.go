@@ -69,7 +69,9 @@ func isIPAttribute(d dnf.RequestAttribute) bool {
 // forEachPatternThatMayCover calls f with the lookup key of each pattern that
 // could match everything that v matches, such as a shorter prefix or a wider
 // CIDR range. The string v is a policy value for the request attribute d.
-func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(d dnf.RequestAttribute, v string, f func(policyValueIndexKey)) {
+func (k *wildcardAndCIDRIndex) forEachPatternThatMayCover(
+	d dnf.RequestAttribute, v string, f func(policyValueIndexKey),
+) {
 	own, ok := indexKeyForPolicyValue(d, v)
 	if !ok {
 		return

@@ -87,7 +87,8 @@ func parseSource(s SourceFile) parsedFile {
 		if err == nil {
 			for i, n := range values {
 				out.documents = append(out.documents, parsedDocument{
-					SourceLocation{s.Name, i + 1, n.line}, n, sourceSpan{data: data, documentIndexInJSONStream: i, isJSON: true},
+					SourceLocation{s.Name, i + 1, n.line}, n,
+					sourceSpan{data: data, documentIndexInJSONStream: i, isJSON: true},
 				})
 			}
 			return out

@@ -364,9 +364,10 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, readersByKubernetesKind: newKindHandlers(), firstDefinitionByObject: map[string]firstDefinitionLocation{},
-		fieldLineFinder:  &fieldLineFinder{},
-		structFieldCache: structFieldCache{},
+		options: o, readersByKubernetesKind: newKindHandlers(),
+		firstDefinitionByObject: map[string]firstDefinitionLocation{},
+		fieldLineFinder:         &fieldLineFinder{},
+		structFieldCache:        structFieldCache{},
 	}
 	r.valuesByTemplateVariable = map[string][]string{}
 	r.loadedManifests.objectsWithoutNamespace = map[string]bool{}
@@ -461,7 +462,8 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	case r.maySkipInvalidFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
 		r.recordSkippedManifest(SkippedManifest{
-			File: file, ImpactOnAuthorization: ImpactUnknown, Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
+			File: file, ImpactOnAuthorization: ImpactUnknown,
+			Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
 		r.skipFile(file, data, skipReasonInvalidYAML)

@@ -28,7 +28,8 @@ type fieldLineFinder struct {
 func (a *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.lastParsedDocument == nil || &a.cachedSpan.data[0] != &p.data[0] || a.cachedSpan.documentIndexInJSONStream != p.documentIndexInJSONStream {
+	if a.lastParsedDocument == nil || &a.cachedSpan.data[0] != &p.data[0] ||
+		a.cachedSpan.documentIndexInJSONStream != p.documentIndexInJSONStream {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
 		a.cachedSpan, a.lastParsedDocument = *p, &documentNode{}

@@ -218,7 +218,8 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
 		return istio.Object{},
-			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, formatTargetNameSuggestion(name))
+			fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name,
+				formatTargetNameSuggestion(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {

@@ -189,7 +189,8 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
 		if pair[0].Decision == pair[1].Decision &&
-			(pair[0].Decision != DelegatedToProvider || pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
+			(pair[0].Decision != DelegatedToProvider ||
+				pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
 			continue
 		}
 		j, known := at[pair]

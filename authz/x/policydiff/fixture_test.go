@@ -26,7 +26,8 @@ func TestCompareFixtures(t *testing.T) {
 
 func compareAndFormat(t *testing.T, before, after string) string {
 	t.Helper()
-	report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, before), parsePolicyRevisionFromYAML(t, after), policydiff.Options{})
+	report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, before), parsePolicyRevisionFromYAML(t, after),
+		policydiff.Options{})
 	if err != nil {
 		return "error: " + err.Error() + "\n"
 	}
@@ -50,8 +51,10 @@ func parsePolicyRevisionFromYAML(t *testing.T, text string) policydiff.PolicyRev
 		t.Fatal(err)
 	}
 	return policydiff.PolicyRevision{
-		Manifests:   set,
-		Options:     proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}},
+		Manifests: set,
+		Options: proxypath.ClientAndDestinationOptions{
+			TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
+		},
 		PathOptions: pathnorm.Base,
 	}
 }

@@ -26,7 +26,8 @@ type policyRevisionEvaluator struct {
 
 func newRevisionEvaluator(s PolicyRevision) (*policyRevisionEvaluator, error) {
 	j := &policyRevisionEvaluator{
-		Evaluator: proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions}, clientAndDestination: s.Options,
+		Evaluator:            proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions},
+		clientAndDestination: s.Options,
 	}
 	var err error
 	if j.possibleProxyChains, err = j.PossibleProxyPaths(s.Options); err != nil {
@@ -111,7 +112,8 @@ func (j *policyRevisionEvaluator) buildKeyFromURLRewrites() string {
 
 func (j *policyRevisionEvaluator) buildKeyFromProxyChains(plan *proxypath.PossibleProxyChains) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.IsPlainTCP, plan.DestinationPort, j.acceptedJWTIssuers)
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.IsPlainTCP,
+		plan.DestinationPort, j.acceptedJWTIssuers)
 	for _, w := range plan.Paths {
 		fmt.Fprintf(&b, "\n%v", w.AppliesWhenText != "")
 		for i := range w.Proxies {
@@ -159,8 +161,9 @@ func (j *policyRevisionEvaluator) buildProxyChainKeyForClient(client string) str
 // sends them, regardless of which proxies enforce the policies.
 func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
-		Version: j.clientAndDestination.Version, TrustDomains: j.clientAndDestination.TrustDomains, RootNamespace: j.Manifests.RootNamespace(),
-		TCP: j.possibleProxyChains.IsPlainTCP,
+		Version: j.clientAndDestination.Version, TrustDomains: j.clientAndDestination.TrustDomains,
+		RootNamespace: j.Manifests.RootNamespace(),
+		TCP:           j.possibleProxyChains.IsPlainTCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Manifests.TrustDomains()

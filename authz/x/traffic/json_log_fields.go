@@ -188,7 +188,9 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 	}
 }
 
-func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]candidateKeyForLogField) {
+func (n *jsonFieldMapper) addFieldCandidate(
+	key, within, name, value string, into map[logField]candidateKeyForLogField,
+) {
 	p, ok := n.fieldsByName[key]
 	if !ok {
 		return

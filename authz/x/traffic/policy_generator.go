@@ -333,7 +333,8 @@ const maxRareRequestsToAllowPerClient = 20
 
 func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
 	p := GeneratedPolicy{
-		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object), UsesWorkloadSelector: to.usesWorkloadSelector,
+		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object),
+		UsesWorkloadSelector: to.usesWorkloadSelector,
 	}
 	for _, n := range all {
 		p.RequestCount += n

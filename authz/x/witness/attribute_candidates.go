@@ -42,7 +42,9 @@ func candidateValues(
 		out = matchingAndNearMissValues(own, generatePathBypassVariants)
 		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidateAttributeValue) bool { return !strings.HasPrefix(v.stringValue, "/") })
+		out = slices.DeleteFunc(out, func(v candidateAttributeValue) bool {
+			return !strings.HasPrefix(v.stringValue, "/")
+		})
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -58,7 +60,8 @@ func candidateValues(
 			out = append(out, v, candidateAttributeValue{structuredValue: []any{v.stringValue}},
 				candidateAttributeValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
 		}
-		out = append(out, candidateAttributeValue{stringValue: nonMatchingValue}, candidateAttributeValue{attributeAbsent: true})
+		out = append(out, candidateAttributeValue{stringValue: nonMatchingValue},
+			candidateAttributeValue{attributeAbsent: true})
 	default:
 		out = append(matchingAndNearMissValues(own, nil), candidateAttributeValue{stringValue: nonMatchingValue},
 			candidateAttributeValue{attributeAbsent: true})

@@ -329,7 +329,8 @@ func accessLoggers(s *sidebyside.ProxyUnderTest) []any {
 	for _, op := range logOperatorsDescribingFailures {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(formatOperatorLoggers(s), newAccessLoggerPerLogFilter(s), newAccessLoggersForEachFormat(s),
+	return append(slices.Concat(formatOperatorLoggers(s), newAccessLoggerPerLogFilter(s),
+		newAccessLoggersForEachFormat(s),
 		grpcServiceLoggers()),
 		fileLogger(logFile(s), jsonObject{"json_format": format}))
 }

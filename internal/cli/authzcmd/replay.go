@@ -108,7 +108,8 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	}
 	r.excludePatternsThatMatched = after.Manifests.ExcludePatternsThatMatchedFiles
 	if before != nil {
-		r.excludePatternsThatMatched = append(r.excludePatternsThatMatched, before.Manifests.ExcludePatternsThatMatchedFiles...)
+		r.excludePatternsThatMatched = append(r.excludePatternsThatMatched,
+			before.Manifests.ExcludePatternsThatMatchedFiles...)
 	}
 	if err := r.checkExcludesMatched(); err != nil {
 		return err

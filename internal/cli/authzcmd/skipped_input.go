@@ -146,7 +146,8 @@ func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target 
 	}
 	r.PossibleDecisions = []conditionalDecision{{
 		AppliesWhen: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
-		DecidingPolicy: r.DecidingPolicy, AllowRuleClosestToMatching: r.ClosestAllowRule, ProxyThatDecided: r.DecidingProxy,
+		DecidingPolicy: r.DecidingPolicy, AllowRuleClosestToMatching: r.ClosestAllowRule,
+		ProxyThatDecided: r.DecidingProxy,
 	}}
 	r.Decision, r.Reason = undeterminedDecisionLabel, "the decision depends on input that could not be read"
 	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",

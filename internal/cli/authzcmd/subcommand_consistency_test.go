@@ -28,7 +28,9 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
-		m := subcommandConsistencyCase{t: t, randomSeed: seed, dir: dir, meshYAML: text, generatedRequest: q, portIsKnown: true}
+		m := subcommandConsistencyCase{
+			t: t, randomSeed: seed, dir: dir, meshYAML: text, generatedRequest: q, portIsKnown: true,
+		}
 		m.meshFile = m.writeInputFile("mesh.yaml", text)
 		check, code := runCommandAndDecodeCheckResult(t,
 			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
@@ -137,7 +139,8 @@ func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRes
 		m.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: m.generatedRequest.TargetResource, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler),
+		For: m.generatedRequest.TargetResource, Labels: map[string]string{"app": name},
+		Log: slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {

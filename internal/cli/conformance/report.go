@@ -77,7 +77,8 @@ func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 	}
 	writeOmittedRequests(w, collectUntestedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
-		len(results), CountResultsWithOutcome(results, OutcomeAsExpected), CountResultsWithOutcome(results, OutcomeMismatch),
+		len(results), CountResultsWithOutcome(results, OutcomeAsExpected),
+		CountResultsWithOutcome(results, OutcomeMismatch),
 		CountResultsWithOutcome(results, OutcomeFailed))
 	return err
 }
@@ -161,8 +162,9 @@ type (
 func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.WaypointGatewayName, Tests: len(results),
-		Failures: CountResultsWithOutcome(results, OutcomeMismatch), Errors: CountResultsWithOutcome(results, OutcomeFailed),
-		Skipped: CountResultsWithOutcome(results, OutcomeNotTried),
+		Failures: CountResultsWithOutcome(results, OutcomeMismatch),
+		Errors:   CountResultsWithOutcome(results, OutcomeFailed),
+		Skipped:  CountResultsWithOutcome(results, OutcomeNotTried),
 	}
 	for i := range results {
 		r := &results[i]

@@ -110,7 +110,9 @@ func (s *destinationReadiness) addNotReadyReason(kind, format string, args ...an
 // CheckAllServicesAndWorkloads checks, for each Service or workload that has a
 // policy, whether the calls in h show that its policies are safe to enforce. It
 // also returns the names of the destinations that have no policy.
-func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(h *CallHistory) (results []ReadinessResult, unprotected []string) {
+func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(
+	h *CallHistory,
+) (results []ReadinessResult, unprotected []string) {
 	set := c.PolicyReplayer.Manifests
 	subjects := map[string]*destinationReadiness{}
 	get := func(o istio.Object) *destinationReadiness {

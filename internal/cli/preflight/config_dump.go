@@ -279,7 +279,9 @@ func (d *ConfigDump) recordSourcesOfXDSResource(typeURL, name string, raw json.R
 			Name string `json:"name"`
 		}
 		if json.Unmarshal(c, &named) == nil {
-			d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{typeURL, name, named.Name}] = findSourceKubeObjects(c)
+			d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{
+				typeURL, name, named.Name,
+			}] = findSourceKubeObjects(c)
 		}
 	}
 }

@@ -62,7 +62,9 @@ type replica struct {
 // until Close is called. If gateway is empty, it selects the namespace's only
 // waypoint, or the one named "waypoint". It returns an error if no pod can be
 // reached.
-func ConnectAndWatchGatewayPods(ctx context.Context, k kubectl.Command, namespace, gateway string) (*WaypointPodTracker, error) {
+func ConnectAndWatchGatewayPods(
+	ctx context.Context, k kubectl.Command, namespace, gateway string,
+) (*WaypointPodTracker, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err

@@ -303,7 +303,8 @@ func PlanCanaryTrafficShift(
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.newWaitForPodsWithImageStep(newWaypoint, image), newWaitForGatewayProgrammedStep(newWaypoint))
+			append(steps, f.newWaitForPodsWithImageStep(newWaypoint, image),
+				newWaitForGatewayProgrammedStep(newWaypoint))
 	}
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	return append(steps, sent...), notes, err

@@ -12,7 +12,9 @@ import (
 
 // FindPoliciesUnenforcedAfterSteps returns the policies that are enforced now
 // but would no longer be enforced after steps have run.
-func (f *NamespaceSnapshot) FindPoliciesUnenforcedAfterSteps(steps []KubectlStep) ([]proxypath.NoLongerEnforcedPolicy, error) {
+func (f *NamespaceSnapshot) FindPoliciesUnenforcedAfterSteps(
+	steps []KubectlStep,
+) ([]proxypath.NoLongerEnforcedPolicy, error) {
 	now := f.allObjectsAsJSON()
 	before, err := now.toManifestSet()
 	if err != nil {

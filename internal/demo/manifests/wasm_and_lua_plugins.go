@@ -60,7 +60,8 @@ type WasmModule struct {
 	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
 }
 
-const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
+const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and skipping it could change which " +
+	"requests are allowed"
 
 func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {
@@ -96,7 +97,9 @@ func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 // addPlugin adds the plugin that the manifest d defines to the mesh. The plugin
 // is the Wasm module wasm, or the Lua source lua if wasm is nil. wasmPath is
 // the path of the module's fields within the manifest.
-func (r *meshReader) addPlugin(d *manifestDocument, a *PluginTargetSelector, wasm *WasmModule, wasmPath, lua string) error {
+func (r *meshReader) addPlugin(
+	d *manifestDocument, a *PluginTargetSelector, wasm *WasmModule, wasmPath, lua string,
+) error {
 	if a.Selector != nil {
 		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
 		return nil

@@ -34,7 +34,9 @@ import (
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency) (filter.HTTPFilter, error) {
+		func(
+			base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency,
+		) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }

@@ -106,7 +106,9 @@ type httpFilter struct {
 func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	list := f.users
 	if routeUsers, ok := x.PerRouteFilterConfig(f.Name()).(*userList); ok {
-		list = &userList{routeUsers.passwordHashes, cmp.Or(routeUsers.wwwAuthenticateRealm, f.users.wwwAuthenticateRealm)}
+		list = &userList{
+			routeUsers.passwordHashes, cmp.Or(routeUsers.wwwAuthenticateRealm, f.users.wwwAuthenticateRealm),
+		}
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
 	// value that was not checked.

@@ -25,9 +25,10 @@ import (
 
 // NewHTTPFilterCompiler returns the filter's compiler.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
-		return &httpFilter{ConfiguredFilterName: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
+			return &httpFilter{ConfiguredFilterName: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
+		})
 }
 
 type httpFilter struct {

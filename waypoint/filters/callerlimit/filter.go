@@ -181,7 +181,8 @@ func (l *rateLimitEnforcer) takeTokens(charges []applicableRateLimit) (longest *
 	dryRunExceeded := false
 	for i := range charges {
 		c := &charges[i]
-		c.tokenBucketKey, c.timeUntilTokenAvailable = c.limitConfig.tokenBuckets.findBucketAndWaitTime(c.tokenBucketKey, c.limitConfig.rate, now)
+		c.tokenBucketKey, c.timeUntilTokenAvailable = c.limitConfig.tokenBuckets.findBucketAndWaitTime(c.tokenBucketKey,
+			c.limitConfig.rate, now)
 		switch {
 		case c.timeUntilTokenAvailable == 0:
 		case c.limitConfig.dryRun:
@@ -210,7 +211,9 @@ func (l *rateLimitEnforcer) logDryRun(limit *compiledLimit, r *extend.Request, s
 		Cause: "rate limit dry run", AffectedResourceOrClient: service, Route: l.pluginName + " " + limit.name,
 	}
 	if example := l.registry.eventLog.CountEvent(kind); example != nil {
-		example.EnqueueEventForLogging(dryRunRejectionLogEvent{strings.Clone(service), l.formatLimitExceededMessage(limit, r)})
+		example.EnqueueEventForLogging(dryRunRejectionLogEvent{
+			strings.Clone(service), l.formatLimitExceededMessage(limit, r),
+		})
 	}
 }
 

@@ -95,7 +95,9 @@ var defaultContentTypes = []string{
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
-func compile(base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
+func compile(
+	base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor, o Options,
+) (filter.HTTPFilter, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
 		ConfiguredFilterName: name, preferredOnEqualQValue: c.GetChooseFirst(),

@@ -32,14 +32,16 @@ import (
 // NewNetworkFilterCompiler returns the filter's compiler. The filter registers
 // its counter in stats.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
-		return &networkFilter{
-			ConfiguredFilterName: name, maxConnections: c.GetMaxConnections().GetValue(), closeDelay: c.GetDelay().AsDuration(),
-			disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
-			limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
-			openConns:    map[uint64]bool{},
-		}, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
+			return &networkFilter{
+				ConfiguredFilterName: name, maxConnections: c.GetMaxConnections().GetValue(),
+				closeDelay:   c.GetDelay().AsDuration(),
+				disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
+				limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
+				openConns:    map[uint64]bool{},
+			}, nil
+		})
 }
 
 type networkFilter struct {

@@ -139,7 +139,9 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *authzCallParams) *
 // addHeaders copies the allowed headers of h to the HTTP attributes of a check
 // request. Repeated headers are joined with commas unless encode_raw_headers is
 // set.
-func (a *checkRequestConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *authzCallParams) {
+func (a *checkRequestConfig) addHeaders(
+	http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *authzCallParams,
+) {
 	add := func(name, value string) {
 		if a.encodeRawHeaders {
 			http.HeaderMap.Headers = append(http.HeaderMap.Headers,

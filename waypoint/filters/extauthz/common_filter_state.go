@@ -55,7 +55,8 @@ func newBaseFilter(
 			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
 	f = &baseFilter{
-		FilterDependencies: o, ConfiguredFilterName: name, failOpen: c.GetFailureModeAllow(), shadowMode: c.GetShadowMode(),
+		FilterDependencies: o, ConfiguredFilterName: name, failOpen: c.GetFailureModeAllow(),
+		shadowMode:         c.GetShadowMode(),
 		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(),
 		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}

@@ -26,9 +26,10 @@ import (
 // an open connection after a configuration push.
 func NewNetworkFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.NetworkFilter] {
 	o := parts.WithDefaults()
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
-		return newNetworkFilter(name, c, o)
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
+			return newNetworkFilter(name, c, o)
+		})
 }
 
 type networkFilter struct {

@@ -112,7 +112,8 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	}
 	c.middleware.nameCache.syncHeaders(&h.Fields, q.Header)
 	switch b := q.Body; {
-	case c.requestBodyReader != nil && b == io.ReadCloser(c.requestBodyReader) && c.requestBodyReader.forwardUnchanged():
+	case c.requestBodyReader != nil && b == io.ReadCloser(c.requestBodyReader) &&
+		c.requestBodyReader.forwardUnchanged():
 		// None of the body has been read.
 	case b == nil || b == http.NoBody:
 		if c.requestBodyReader != nil {
@@ -146,11 +147,13 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 	case err != nil:
 		return &filter.Reply{
 			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_aborted",
-			Cause:  failures.FilterFailed,
-			Reason: "failed to read the request body from extension " + c.middleware.extensionNameForLogs + ": " + err.Error(),
+			Cause: failures.FilterFailed,
+			Reason: "failed to read the request body from extension " + c.middleware.extensionNameForLogs +
+				": " + err.Error(),
 		}
 	case len(all) > c.maxLocalReplyBodyBytes:
-		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes, "extension "+c.middleware.extensionNameForLogs))
+		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes,
+			"extension "+c.middleware.extensionNameForLogs))
 	case !c.reserveMemory(cap(all)):
 		return new(c.middleware.outOfMemoryReply())
 	}

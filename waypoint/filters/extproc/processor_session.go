@@ -345,7 +345,8 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedResponseBytes > maxQueuedResponseBytes && c.replyWaiterByDirection[1-s] == nil && !c.processingStopped &&
+	for c.queuedResponseBytes > maxQueuedResponseBytes && c.replyWaiterByDirection[1-s] == nil &&
+		!c.processingStopped &&
 		!c.discardRepliesByDirection[s] {
 		c.stateChanged.Wait()
 	}

@@ -34,27 +34,29 @@ import (
 // NewHTTPFilterCompiler returns the compiler that builds the grpc_stats HTTP
 // filter from its xDS configuration.
 func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
-		f := &httpFilter{ConfiguredFilterName: name}
-		for _, field := range []struct {
-			name  string
-			isSet bool
-		}{
-			{"stats_for_all_methods", c.GetStatsForAllMethods().GetValue()},
-			{"individual_method_stats_allowlist", c.GetIndividualMethodStatsAllowlist() != nil},
-			{"enable_upstream_stats", c.GetEnableUpstreamStats()},
-			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
-		} {
-			if field.isSet {
-				f.ConfigWarningList = append(f.ConfigWarningList, field.name+": per-method gRPC counters are not supported")
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
+			f := &httpFilter{ConfiguredFilterName: name}
+			for _, field := range []struct {
+				name  string
+				isSet bool
+			}{
+				{"stats_for_all_methods", c.GetStatsForAllMethods().GetValue()},
+				{"individual_method_stats_allowlist", c.GetIndividualMethodStatsAllowlist() != nil},
+				{"enable_upstream_stats", c.GetEnableUpstreamStats()},
+				{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
+			} {
+				if field.isSet {
+					f.ConfigWarningList = append(f.ConfigWarningList,
+						field.name+": per-method gRPC counters are not supported")
+				}
 			}
-		}
-		if !c.GetEmitFilterState() {
-			// The counts would be unused.
-			return &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: f.ConfigWarningList}, nil
-		}
-		return f, nil
-	})
+			if !c.GetEmitFilterState() {
+				// The counts would be unused.
+				return &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: f.ConfigWarningList}, nil
+			}
+			return f, nil
+		})
 }
 
 type httpFilter struct {

@@ -54,13 +54,14 @@ func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFi
 	// An unknown format operator must be an error, because failing closed is
 	// better than silently sending an empty identity.
 	o.Report = nil
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
-		compiled, err := compileMutations(c.GetMutations(), o)
-		return &httpFilter{
-			ConfiguredFilterName: name, filterLevelMutations: compiled,
-			mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
-		}, err
-	})
+	out := filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
+			compiled, err := compileMutations(c.GetMutations(), o)
+			return &httpFilter{
+				ConfiguredFilterName: name, filterLevelMutations: compiled,
+				mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
+			}, err
+		})
 	return filter.WithPerRouteConfig(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) {
 		return compileMutations(c.GetMutations(), o)
 	})

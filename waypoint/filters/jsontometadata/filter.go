@@ -45,20 +45,21 @@ const defaultNamespace = "envoy.filters.http.json_to_metadata"
 // NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
 func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
-		f := &httpFilter{ConfiguredFilterName: name}
-		var err error
-		if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
-			return nil, fmt.Errorf("request_rules.%w", err)
-		}
-		if f.responseRules, err = compileRuleSet(c.GetResponseRules(), stats, "json_to_metadata.rs."); err != nil {
-			return nil, fmt.Errorf("response_rules.%w", err)
-		}
-		if f.requestRules == nil && f.responseRules == nil {
-			return nil, errors.New("request_rules or response_rules is required")
-		}
-		return f, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
+			f := &httpFilter{ConfiguredFilterName: name}
+			var err error
+			if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
+				return nil, fmt.Errorf("request_rules.%w", err)
+			}
+			if f.responseRules, err = compileRuleSet(c.GetResponseRules(), stats, "json_to_metadata.rs."); err != nil {
+				return nil, fmt.Errorf("response_rules.%w", err)
+			}
+			if f.requestRules == nil && f.responseRules == nil {
+				return nil, errors.New("request_rules or response_rules is required")
+			}
+			return f, nil
+		})
 }
 
 // A ruleSet holds the rules and counters for either requests or responses. A

@@ -73,7 +73,8 @@ func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error
 		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true}, p.recordUnsupportedFeature)
+	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
+		p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
@@ -145,8 +146,10 @@ var unsupportedMethods = map[string]string{
 	"validFromPeerCertificate":      "it returns 0",
 	"expirationPeerCertificate":     "it returns 0",
 
-	"serialNumberPeerCertificate": stubbedAPIMethodWarning, "serialNumberPeerCertificateIssuer": stubbedAPIMethodWarning,
-	"sha256PeerCertificateDigest": stubbedAPIMethodWarning, "sha256PeerCertificateIssuerDigest": stubbedAPIMethodWarning,
+	"serialNumberPeerCertificate":              stubbedAPIMethodWarning,
+	"serialNumberPeerCertificateIssuer":        stubbedAPIMethodWarning,
+	"sha256PeerCertificateDigest":              stubbedAPIMethodWarning,
+	"sha256PeerCertificateIssuerDigest":        stubbedAPIMethodWarning,
 	"urlEncodedPemEncodedPeerCertificate":      stubbedAPIMethodWarning,
 	"urlEncodedPemEncodedPeerCertificateChain": stubbedAPIMethodWarning,
 	"issuerPeerCertificate":                    stubbedAPIMethodWarning, "oidsPeerCertificate": stubbedAPIMethodWarning,

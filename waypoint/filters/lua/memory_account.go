@@ -42,7 +42,8 @@ func (a *scriptMemoryBudget) maxGlobalsBytes(states int) int {
 }
 
 func (a *scriptMemoryBudget) Reserve(n int) bool {
-	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() || !a.checkLimitsWithoutReserving && !a.budget.TryReserve(int64(n)) {
+	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() ||
+		!a.checkLimitsWithoutReserving && !a.budget.TryReserve(int64(n)) {
 		a.reservedBytes.Add(-int64(n))
 		return false
 	}

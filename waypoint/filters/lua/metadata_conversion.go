@@ -90,7 +90,8 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 	}
 	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	c.countAgainstScriptLimits(2 * valueOverheadBytes) // the map
-	for key, v := c.thread.NextTableEntry(table, vm.Value{}); !key.IsNil(); key, v = c.thread.NextTableEntry(table, key) {
+	for key, v := c.thread.NextTableEntry(table,
+		vm.Value{}); !key.IsNil(); key, v = c.thread.NextTableEntry(table, key) {
 		out.Fields[c.convertString(key)] = c.convert(v, depth)
 	}
 	return structpb.NewStructValue(out)

@@ -21,16 +21,20 @@ import (
 // NewNetworkFilterCompiler returns the compiler that builds the mongo_proxy
 // network filter from its xDS configuration.
 func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
-		f := &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"}}
-		for field, isSet := range map[string]bool{
-			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
-			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
-		} {
-			if isSet {
-				f.ConfigWarningList = append(f.ConfigWarningList, field+": not supported")
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
+			f := &filter.Noop{
+				ConfiguredFilterName: name,
+				ConfigWarningList:    []string{"stat_prefix: MongoDB commands are not counted"},
 			}
-		}
-		return f, nil
-	})
+			for field, isSet := range map[string]bool{
+				"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
+				"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
+			} {
+				if isSet {
+					f.ConfigWarningList = append(f.ConfigWarningList, field+": not supported")
+				}
+			}
+			return f, nil
+		})
 }

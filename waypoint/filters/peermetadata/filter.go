@@ -91,7 +91,8 @@ func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.Network
 		r.getFieldAndMarkUsed("protocol")
 		enabled := r.getFieldAndMarkUsed("enable_discovery").GetBoolValue()
 		return &networkFilter{
-			ConfiguredFilterName: name, options: o, isWorkloadDiscoveryEnabled: enabled, ConfigWarningList: r.collectWarnings(),
+			ConfiguredFilterName: name, options: o, isWorkloadDiscoveryEnabled: enabled,
+			ConfigWarningList: r.collectWarnings(),
 		}, nil
 	})
 }

@@ -71,10 +71,11 @@ func compileFilter(
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
 		FilterDependencies: o, ConfiguredFilterName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
-		requestType:                c.GetRequestType(),
-		timeout:                    xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabledFraction:            callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
-		enforcedFraction:           callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(), callout.HundredPercent),
+		requestType:     c.GetRequestType(),
+		timeout:         xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
+		enabledFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
+		enforcedFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(),
+			callout.HundredPercent),
 		overLimitStatus:            http.StatusTooManyRequests,
 		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		sendXRateLimitHeaders:      c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03,

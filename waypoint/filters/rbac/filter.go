@@ -119,7 +119,9 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
-func newHTTPFilter(base string, name filter.ConfiguredFilterName, c *httpv3.RBAC, o Options) (filter.HTTPFilter, error) {
+func newHTTPFilter(
+	base string, name filter.ConfiguredFilterName, c *httpv3.RBAC, o Options,
+) (filter.HTTPFilter, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err

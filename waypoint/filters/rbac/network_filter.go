@@ -32,7 +32,9 @@ func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFil
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newRBACFilterCore(base, filter.ConfiguredFilterName(name), compiled, o), readsServerName(c)},
+			return &networkFilter{
+					newRBACFilterCore(base, filter.ConfiguredFilterName(name), compiled, o), readsServerName(c),
+				},
 				nil
 		},
 	}

@@ -63,28 +63,32 @@ func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFi
 
 // NewNetworkFilterCompiler returns the compiler of the network filter.
 func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *networkv3.Config) (filter.NetworkFilter, error) {
-		if len(c.GetOnDownstreamData()) > 0 {
-			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
-		}
-		entries, err := compileValues("on_new_connection[%d].%w", c.GetOnNewConnection(), o)
-		if err != nil {
-			return nil, err
-		}
-		handshake, err := compileValues("on_downstream_tls_handshake[%d].%w", c.GetOnDownstreamTlsHandshake(), o)
-		if err != nil {
-			return nil, err
-		}
-		// The substring matches both %REQUESTED_SERVER_NAME% and the CEL
-		// attribute.
-		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()),
-			func(v *commonv3.FilterStateValue) bool {
-				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
-					"REQUESTED_SERVER_NAME")
-			})
-		return &networkFilter{ConfiguredFilterName: name, entries: append(entries, handshake...), readsServerName: serverName},
-			nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *networkv3.Config) (filter.NetworkFilter, error) {
+			if len(c.GetOnDownstreamData()) > 0 {
+				return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
+			}
+			entries, err := compileValues("on_new_connection[%d].%w", c.GetOnNewConnection(), o)
+			if err != nil {
+				return nil, err
+			}
+			handshake, err := compileValues("on_downstream_tls_handshake[%d].%w", c.GetOnDownstreamTlsHandshake(), o)
+			if err != nil {
+				return nil, err
+			}
+			// The substring matches both %REQUESTED_SERVER_NAME% and the CEL
+			// attribute.
+			serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()),
+				func(v *commonv3.FilterStateValue) bool {
+					return strings.Contains(
+						strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
+						"REQUESTED_SERVER_NAME")
+				})
+			return &networkFilter{
+					ConfiguredFilterName: name, entries: append(entries, handshake...), readsServerName: serverName,
+				},
+				nil
+		})
 }
 
 // keysParsedAsAddress lists the filter state keys whose value Envoy parses as

@@ -24,26 +24,28 @@ import (
 // NewHTTPFilterCompiler returns the compiler of the istio.stats HTTP filter.
 // The filter records Istio's standard metrics in the given [metrics.Mesh].
 func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
-		chain, notes := mesh.Chain(c)
-		return &httpFilter{
-			ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
-			grpcStreamTracker: streamTracker{filterChainMetrics: chain},
-		}, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
+			chain, notes := mesh.Chain(c)
+			return &httpFilter{
+				ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
+				grpcStreamTracker: streamTracker{filterChainMetrics: chain},
+			}, nil
+		})
 }
 
 // NewNetworkFilterCompiler returns the compiler of the istio.stats network
 // filter. The filter records Istio's standard TCP metrics in the given
 // [metrics.Mesh].
 func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
-		chain, notes := mesh.Chain(c)
-		return &networkFilter{
-			ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
-			sessions: map[tcpSessionKey]*tcpSessionMetrics{},
-		}, nil
-	})
+	return filter.NewCompiler(
+		func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
+			chain, notes := mesh.Chain(c)
+			return &networkFilter{
+				ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
+				sessions: map[tcpSessionKey]*tcpSessionMetrics{},
+			}, nil
+		})
 }
 
 type httpFilter struct {

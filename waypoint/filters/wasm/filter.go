@@ -190,7 +190,8 @@ func (h *pluginManager) compileExtension(
 			// The key omits the resource version, so that only a change of
 			// pluginConfig resets the filter's state.
 			key := pluginStartupKey{
-				filterNameAndConfig: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
+				filterNameAndConfig: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()},
+					"\x00"),
 			}
 			return h.startFilter(key, pluginDisplayName(name, plugin),
 				func(s *pluginStartupState) (filter.HTTPFilter, error) {
@@ -260,7 +261,9 @@ type noopPluginPlaceholder struct {
 }
 
 func newNoopPluginPlaceholder(name string, notes ...string) *noopPluginPlaceholder {
-	return &noopPluginPlaceholder{Noop: filter.Noop{ConfiguredFilterName: filter.ConfiguredFilterName(name), ConfigWarningList: notes}}
+	return &noopPluginPlaceholder{
+		Noop: filter.Noop{ConfiguredFilterName: filter.ConfiguredFilterName(name), ConfigWarningList: notes},
+	}
 }
 
 func (f *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource {

@@ -242,7 +242,8 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args, returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: variableResultCount})
+		t.enterCall(slot, args,
+			returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: variableResultCount})
 		return
 	}
 	copy(t.stack[f.functionStackSlot:], t.stack[slot:t.stackTop])

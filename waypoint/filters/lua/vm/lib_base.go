@@ -135,7 +135,8 @@ func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).pcallProtection = how
 	t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{
-		firstStackSlot: int32(slot), expectedResultCount: variableResultCount, actionAfterReturn: afterReturnFinishPcall,
+		firstStackSlot: int32(slot), expectedResultCount: variableResultCount,
+		actionAfterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
 	return resultCountNotYetKnown

@@ -78,7 +78,8 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 	t.stackTop = slot
 	t.Push(handler)
 	t.Return(args...)
-	if results.actionAfterReturn == afterReturnSkipJumpIfTrue || results.actionAfterReturn == afterReturnSkipJumpIfFalse ||
+	if results.actionAfterReturn == afterReturnSkipJumpIfTrue ||
+		results.actionAfterReturn == afterReturnSkipJumpIfFalse ||
 		results.expectedResultCount == 0 {
 		results.firstStackSlot = int32(slot)
 	}

@@ -221,7 +221,8 @@ func (s *State) CloseRootThread(t *Thread) {
 		clear(frames)
 		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, maxBytesBeyondReservation) || s.bytesReservedFromBudget == 0 {
+	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, maxBytesBeyondReservation) ||
+		s.bytesReservedFromBudget == 0 {
 		s.measureReachableMemory()
 		// If this fails, so does the next task that allocates.
 		s.resizeMemoryReservation(s.reachableBytes)

@@ -42,7 +42,8 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	rest := slices.Concat(
 		// Growing the memory by zero pages makes wazero leave the machine code,
 		// which lets Go preempt the goroutine.
-		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeUintAsSignedLEB128(OperationsPerCPUTimeSlice), set,
+		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst},
+		encodeUintAsSignedLEB128(OperationsPerCPUTimeSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
 	)
