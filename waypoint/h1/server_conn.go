@@ -234,7 +234,7 @@ func (s *ServerStream) mustClose() bool {
 	return s.reqFraming.bodyKind == fixedLengthBody && s.reqFraming.contentLength > maxBodyDrainBytes
 }
 
-// CloseAfterNextResponse adds "Connection: close" to the response, and makes
+// CloseAfterResponse adds "Connection: close" to the response, and makes
 // Finish close the connection. Use it if the response is sent while the request
 // body is still being read and the rest is not needed. It must be called before
 // WriteHead.
