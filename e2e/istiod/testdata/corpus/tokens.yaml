@@ -1,6 +1,6 @@
 # This covers which tokens a RequestAuthentication checks. keys.test:8080 is a test server: /keys
-# returns a key set, /openid describes an issuer, and all other paths are not found. Nothing listens
-# on 127.0.0.1:1.
+# returns a key set, /openid describes an issuer, and all other paths are not found. Nothing can
+# listen on port 0.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: RequestAuthentication
@@ -186,7 +186,7 @@ kind: RequestAuthentication
 metadata: {namespace: default, name: tokens-unreachable}
 spec:
   targetRefs: [{group: "", kind: Service, name: reviews}]
-  jwtRules: [{issuer: i, jwksUri: "http://127.0.0.1:1/keys"}]
+  jwtRules: [{issuer: i, jwksUri: "http://127.0.0.1:0/keys"}]
 ---
 apiVersion: security.istio.io/v1beta1
 kind: RequestAuthentication
@@ -207,7 +207,7 @@ kind: RequestAuthentication
 metadata: {namespace: default, name: tokens-one-of-two-unreachable}
 spec:
   targetRefs: [{group: "", kind: Service, name: reviews}]
-  jwtRules: [{issuer: b, jwksUri: "http://127.0.0.1:1/keys"}, {issuer: a, jwksUri: "http://keys.test:8080/keys"}]
+  jwtRules: [{issuer: b, jwksUri: "http://127.0.0.1:0/keys"}, {issuer: a, jwksUri: "http://keys.test:8080/keys"}]
 ---
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
