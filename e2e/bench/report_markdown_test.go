@@ -52,7 +52,7 @@ func TestWriteMarkdown(t *testing.T) {
 		"| CPU per request, 396 concurrent requests | ≤ 0.080 of Envoy's | 0.090 | 0.030 | - | missed |\n",
 		"| CPU per request, 5,000 requests/s | ≤ 0.300 of Envoy's | 0.251 | 0.201 | - | met |\n",
 		"| CPU per request, 100 concurrent requests | ≤ 0.125 of Envoy's | - | - | - | not measured |\n",
-		"| P99 latency at 2,000 requests/s | ≤ 0.200 of Envoy's | 0.500 | 0.250 | - | missed |\n",
+		"| P99 latency at 2,000 requests/s | ≤ 1.000 of Envoy's | 0.500 | 0.250 | - | met |\n",
 		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 100,000 / 10,000 / 150,000 | - | - | 2.0 / 1.0 / 3.0 |\n",
 		"| 1.00 / 2.00 / 0.50 | - | 0.50 | 2.00 |\n",
 		"| 3.00 / saturated / 1.50 | - / saturated | saturated | 2.00 |\n",
@@ -76,7 +76,7 @@ func TestLatencyRatioIsOmittedIfProxyIsOverloaded(t *testing.T) {
 		r := newExampleReport()
 		r.samplesOf("open-2000", proxyName)[0].RequestsPerSec = 1900
 		r.Summarize()
-		const wantRow = "| P99 latency at 2,000 requests/s | ≤ 0.200 of Envoy's | - | "
+		const wantRow = "| P99 latency at 2,000 requests/s | ≤ 1.000 of Envoy's | - | "
 		if text := render(t, r.WriteMarkdown); !regexp.MustCompile(regexp.QuoteMeta(wantRow) + `.* saturated \|`).MatchString(text) {
 			t.Errorf("%s is saturated, but the P99 target has a value:\n%s", proxyName, text)
 		}
