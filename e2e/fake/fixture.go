@@ -54,6 +54,8 @@ import (
 //	unfinished   send the body but never end it; requires patience
 //	patience=1s  the client's timeout; if it expires, the outcome is gave-up
 //	new          use a new connection
+//	eager        with h2 and without tls: use a new connection, and send the
+//	             headers before reading the limits in the server's SETTINGS
 //	meanwhile    repeat the request on a separate client until the fixture ends
 //	aside        send the request once without waiting for its response
 //	together     HTTP with xN: send the requests concurrently, for tests that

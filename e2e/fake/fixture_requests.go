@@ -58,7 +58,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	sni := cmp.Or(r.options["sni"], "app.example")
 	key := fmt.Sprint(from.Name, from.Namespace, addr, h2, tlsInside, sni)
 	c := x.httpClients[key]
-	if c == nil || hasKey(r.options, "new") {
+	if c == nil || hasKey(r.options, "new") || hasKey(r.options, "eager") {
 		c = from.HTTPClient(addr, h2)
 		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
 			InsecureSkipVerify: true, ServerName: sni,
@@ -121,6 +121,9 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 		ctx, cancel := context.WithTimeout(context.Background(), d)
 		defer cancel()
 		req = req.WithContext(ctx)
+	}
+	if hasKey(r.options, "eager") {
+		req = sendBeforeSettings(c, req)
 	}
 	resp, err := c.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) && hasKey(r.options, "patience") {
