@@ -52,12 +52,12 @@ func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
 // ErrIdleConnReleasedGoroutine is returned by [HTTPProxy.ServeConn] when an
 // idle connection has released its goroutine to save memory. The connection
 // stays open, and is served on a new goroutine when the client sends data.
-var ErrIdleConnReleasedGoroutine = errors.New("parked")
+var ErrIdleConnReleasedGoroutine = errors.New("idle connection released its goroutine")
 
 // An idleSuspendableConn is a connection that can release its goroutine while
 // it is idle; see [h2.SuspendableStreamHandler].
 type idleSuspendableConn interface {
-	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) (parked bool)
+	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) (suspended bool)
 	// SetIdleTimeout closes the connection once it has been idle for the given
 	// duration. Zero means never.
 	SetIdleTimeout(after time.Duration)
@@ -157,7 +157,7 @@ func (l *http1Loop) run() error {
 // It returns true if the connection has been idle for so long that its
 // goroutine should exit. The caller must then return. A new goroutine continues
 // serving the connection when data arrives.
-func (l *http1Loop) awaitNextRequest() (parked bool) {
+func (l *http1Loop) awaitNextRequest() (suspended bool) {
 	for !l.codec.HeadersReady() {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
 			return false

@@ -54,7 +54,7 @@ import (
 //	push tls                               require TLS to the endpoint
 //	recheck                                check in-flight requests against the new chain
 //	drain                                  start shutting down the proxy
-//	park                                   release the goroutines of idle connections
+//	suspend                                release the goroutines of idle connections
 //
 // Indented lines hold the expected results of an action: the data that each
 // side received, and the log entries. Endpoints are numbered by connection. The
@@ -253,7 +253,7 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnReleasedGoroutine) {
-		d.proxyEventLog.recordEvent("the connection is parked", false)
+		d.proxyEventLog.recordEvent("the connection is suspended", false)
 	}
 }
 
@@ -352,7 +352,7 @@ func (d *testScriptRunner) runStep(word, rest string) {
 		go d.applyNewConfigToOpenTraffic()
 	case "drain":
 		d.env.Draining.Store(true)
-	case "park":
+	case "suspend":
 		d.proxyConn.ReleaseGoroutinesOfIdleStreams() // the first call only marks idle streams
 		d.proxyConn.ReleaseGoroutinesOfIdleStreams()
 	default:

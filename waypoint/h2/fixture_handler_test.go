@@ -12,10 +12,10 @@ import (
 func (f *frameFixture) handleStream(s *Stream) {
 	s.recv.mu.Lock()
 	h := s.recv.nextUnreadHeaders
-	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
+	blocks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
 		h.Path == "/never-read"
 	s.recv.mu.Unlock()
-	if parks {
+	if blocks {
 		f.waitingHandlerCount.Add(1)
 		defer f.waitingHandlerCount.Add(-1)
 	}

@@ -51,7 +51,7 @@ type SuspendableStreamHandler interface {
 // function from its argument (see [SuspendableStreamHandler]). A new goroutine
 // calls that function when data, the end of the stream or an error arrives. The
 // function then acts as the stream's handler, under the same rules.
-func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (parked bool) {
+func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (suspended bool) {
 	r := &t.recv
 	p := &r.handlerSuspension
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
@@ -61,9 +61,9 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler)
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
 	}
-	p.waitingForPeerData, parked = false, wouldBlock()
+	p.waitingForPeerData, suspended = false, wouldBlock()
 	r.mu.Unlock()
-	if !parked {
+	if !suspended {
 		return false
 	}
 	resume := handler.Suspend()
@@ -104,7 +104,7 @@ func (c *Conn) scheduleIdleStreamCheck() {
 // returns their number. It also enforces the idle timeouts set by
 // SetIdleTimeout, and returns the time until the next one expires, or 0 if
 // there is none.
-func (c *Conn) ReleaseGoroutinesOfIdleStreams() (parked int, nextTimeout time.Duration) {
+func (c *Conn) ReleaseGoroutinesOfIdleStreams() (suspended int, nextTimeout time.Duration) {
 	c.isIdleStreamCheckPending.Store(false)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
@@ -130,7 +130,7 @@ func (c *Conn) ReleaseGoroutinesOfIdleStreams() (parked int, nextTimeout time.Du
 		}
 		if p.waitingForPeerData {
 			if p.suspendRequested = p.wasIdleAtLastScan; p.suspendRequested {
-				parked++
+				suspended++
 				r.readCond.Broadcast()
 			} else {
 				c.scheduleIdleStreamCheck()
@@ -142,7 +142,7 @@ func (c *Conn) ReleaseGoroutinesOfIdleStreams() (parked int, nextTimeout time.Du
 			s.wakeReader() // the handler sees the end and closes
 		}
 	}
-	return parked, nextTimeout
+	return suspended, nextTimeout
 }
 
 // wakeReader wakes the goroutine that is waiting to read from s. If the idle

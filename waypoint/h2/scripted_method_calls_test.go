@@ -27,7 +27,7 @@ func (sc *scriptRunner) runCallLine(words []string) {
 	u := sc.driverFor(uint32(id))
 	switch verb := words[1]; {
 	case u == nil, verb == "open":
-	case verb == "return", verb == "panic", verb == "park", verb == "park-slowly", verb == "go-on":
+	case verb == "return", verb == "panic", verb == "suspend", verb == "suspend-slowly", verb == "go-on":
 		u.commands <- verb
 	default:
 		var returned atomic.Bool
@@ -63,9 +63,9 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 		return c.Stats().StreamsOpened
 	case "rtt":
 		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
-	case "park-idle":
-		parked, _ := c.ReleaseGoroutinesOfIdleStreams()
-		return parked
+	case "scan-idle":
+		suspended, _ := c.ReleaseGoroutinesOfIdleStreams()
+		return suspended
 	case "at-work":
 		n, stalled := c.CountStreamsForLoadShedding()
 		return fmt.Sprintf("%d, %d stalled", n, stalled)
@@ -167,9 +167,9 @@ func (u *streamDriver) runCommands() {
 		case "panic":
 			panic("as asked")
 		}
-		u.shouldBlockWhenSuspending = order == "park-slowly"
+		u.shouldBlockWhenSuspending = order == "suspend-slowly"
 		if (tunnel{u.stream}).WaitReadableOrReleaseGoroutine(u) {
-			u.runner.appendOutputLinef(u.id, "= %d is parked", u.id)
+			u.runner.appendOutputLinef(u.id, "= %d is suspended", u.id)
 			return
 		}
 		u.runner.appendOutputLinef(u.id, "= %d is awake", u.id)

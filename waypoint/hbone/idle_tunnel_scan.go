@@ -77,8 +77,8 @@ func sleepUntilNextIdleTunnelCheck(done <-chan struct{}) bool {
 func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 	total := 0
 	for _, c := range s.acceptor.Conns() {
-		parked, next := c.h2.ReleaseGoroutinesOfIdleStreams()
-		total += parked
+		suspended, next := c.h2.ReleaseGoroutinesOfIdleStreams()
+		total += suspended
 		if next > 0 && (nextTimeout == 0 || next < nextTimeout) {
 			nextTimeout = next
 		}
