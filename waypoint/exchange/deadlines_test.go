@@ -43,21 +43,34 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 	})
 }
 
-// TestPerTryIdleTimerDoesNotResetNextRetry verifies that the idle timer of one
-// attempt does not reset the stream of the next.
-func TestPerTryIdleTimerDoesNotResetNextRetry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d, next := &deadlines{}, &resetCountingStream{}
-		d.markRequestComplete(1)
-		d.attachUpstream(&resetCountingStream{})
-		d.startIdleTimer(time.Second, endReasonPerTryIdleTimeout)
-		d.unregisterUpstreamStream()
-		d.attachUpstream(next)
-		advanceClock(time.Minute)
-		if expired := d.whichTimeoutExpired(); expired != nil || next.resetCount.Load() != 0 {
-			t.Errorf("expired = %v with %d resets, want neither", expired, next.resetCount.Load())
-		}
-	})
+// TestPerTryTimersDoNotResetNextRetry verifies that the timers of one attempt
+// do not reset the stream of the next. Both attempts use the same stream value,
+// as they do when an HTTP/1 connection is reused.
+func TestPerTryTimersDoNotResetNextRetry(t *testing.T) {
+	for name, start := range map[string]func(*deadlines){
+		"timeout":      func(d *deadlines) { d.startTimer(time.Second, endReasonPerTryTimeout) },
+		"idle timeout": func(d *deadlines) { d.startIdleTimer(time.Second, endReasonPerTryIdleTimeout) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d, up := &deadlines{}, &resetCountingStream{}
+				d.markRequestComplete(1)
+				d.attachUpstream(up)
+				start(d)
+				d.unregisterUpstreamStream()
+				d.attachUpstream(up)
+				advanceClock(time.Minute)
+				if expired := d.whichTimeoutExpired(); expired != nil || up.resetCount.Load() != 0 {
+					t.Fatalf("expired = %v with %d resets, want neither", expired, up.resetCount.Load())
+				}
+				start(d)
+				advanceClock(time.Minute)
+				if d.whichTimeoutExpired() == nil || up.resetCount.Load() != 1 {
+					t.Errorf("the retry's own timer caused %d resets, want 1", up.resetCount.Load())
+				}
+			})
+		})
+	}
 }
 
 // TestEndingAttemptClearsPerTryButNotRouteTimeout verifies that the end of an

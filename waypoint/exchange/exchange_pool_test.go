@@ -57,7 +57,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 		d.release()
 		ended := false
 		d.OnAbort(func() { ended = true })
-		d.abortOnTimeout(generation, endReasonMaxStreamDuration)
+		d.abortOnTimeout(timerOwner{generation: generation}, endReasonMaxStreamDuration)
 		if expired := d.whichTimeoutExpired(); ended || expired != nil {
 			t.Errorf("%s of the last request: ended %v, by %v", name, ended, expired)
 		}

@@ -117,7 +117,8 @@ func (e *exchange) recheckAgainstNewConfig(
 	case result.Action == recheck.Keep:
 		e.drainTimer.Stop()
 	default:
-		e.drainTimer.StartIfNotRunning(e.env.DrainTime, func() { d.abortOnTimeout(generation, endReasonConfigChanged) })
+		owner := timerOwner{generation: generation}
+		e.drainTimer.StartIfNotRunning(e.env.DrainTime, func() { d.abortOnTimeout(owner, endReasonConfigChanged) })
 	}
 	d.mu.Unlock()
 }
