@@ -102,6 +102,14 @@ func TestStreamDeliversLines(t *testing.T) {
 	}
 }
 
+func TestStreamRejectsOverlongLine(t *testing.T) {
+	installFakeKubectl(t, "exec cat /dev/zero")
+	err := DefaultCommand.Stream(t.Context(), func(string) { t.Error("got a partial line") }, "logs")
+	if want := "kubectl logs printed a line longer than 4 MiB"; err == nil || err.Error() != want {
+		t.Errorf("error = %v, want %s", err, want)
+	}
+}
+
 func TestCancelKillsStream(t *testing.T) {
 	installFakeKubectl(t, "echo started; exec sleep 60")
 	ctx, cancel := context.WithCancel(t.Context())

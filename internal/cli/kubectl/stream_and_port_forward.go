@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"runtime"
@@ -11,15 +12,21 @@ import (
 	"time"
 )
 
+// maxStreamLineBytes limits a line of streamed output. A line may hold a whole
+// Kubernetes object, and the API server accepts objects of up to 3 MiB.
+const maxStreamLineBytes = 4 << 20
+
 // Stream runs a long-lived kubectl command and passes each line of its output
 // to the callback. It returns after the process has exited, and kills the
-// process when ctx is canceled. The error is never nil.
+// process when ctx is canceled or a line exceeds 4 MiB. The error is never nil.
 func (c Command) Stream(ctx context.Context, line func(string), args ...string) error {
 	// Linux sends the parent-death signal when the thread that started the
 	// child exits, so that thread must outlive the child.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
+	ctx, kill := context.WithCancel(ctx)
+	defer kill()
 	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
@@ -35,10 +42,15 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	// If kubectl is a wrapper script, its child may keep the pipe open.
 	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
 	lines := bufio.NewScanner(out)
-	// A line may hold a whole Kubernetes object.
-	lines.Buffer(nil, 4<<20)
+	lines.Buffer(nil, maxStreamLineBytes)
 	for lines.Scan() {
 		line(lines.Text())
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		// Nothing reads the pipe any more, so the process would block forever.
+		kill()
+		_ = cmd.Wait()
+		return fmt.Errorf("%s printed a line longer than %d MiB", c.CommandLine(args...), maxStreamLineBytes>>20)
 	}
 	if err = cmd.Wait(); err == nil {
 		return fmt.Errorf("%s exited", c.CommandLine(args...))
