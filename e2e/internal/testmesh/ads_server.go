@@ -16,6 +16,7 @@ import (
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -148,7 +149,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 		return nil, err
 	}
 	p.addr = l.Addr().String()
-	p.server = grpc.NewServer()
+	p.server = grpc.NewServer(IstiodKeepalivePolicy())
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(p.server, p)
 	go func() { _ = p.server.Serve(l) }() // stopped by Close
 	return p, nil
@@ -449,4 +450,11 @@ func (w Workload) marshal(uid string) []byte {
 	text(18, "Kubernetes") // cluster_id
 	text(20, uid)
 	return b
+}
+
+// IstiodKeepalivePolicy makes a gRPC server accept a keepalive ping every 15
+// seconds, as istiod does. gRPC's default of five minutes would disconnect an
+// idle waypoint, which sends one every 30 seconds.
+func IstiodKeepalivePolicy() grpc.ServerOption {
+	return grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 15 * time.Second})
 }

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	securityv1 "istio.io/api/security/v1alpha1"
@@ -63,9 +65,9 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 		c := cachev3.NewLinearCache(t)
 		s.cacheByTypeURL[t], mux.Caches[t] = c, c
 	}
-	s.grpcServer = grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
+	s.grpcServer = newGRPCServer(credentials.NewTLS(&tls.Config{
 		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
-	})))
+	}))
 	check := serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {
 			_, err := authority.Authenticate(ctx)
@@ -81,6 +83,14 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(s.grpcServer, serverv3.NewServer(ctx, mux, check))
 	securityv1.RegisterIstioCertificateServiceServer(s.grpcServer, authority)
 	return s, l, nil
+}
+
+// newGRPCServer returns a server that accepts a keepalive ping every 15
+// seconds, as istiod does. gRPC's default of five minutes would disconnect an
+// idle waypoint, which sends one every 30 seconds.
+func newGRPCServer(creds credentials.TransportCredentials) *grpc.Server {
+	return grpc.NewServer(grpc.Creds(creds),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 15 * time.Second}))
 }
 
 // Addr returns the host:port that the server listens on.
