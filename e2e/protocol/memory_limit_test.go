@@ -38,6 +38,10 @@ const (
 	largeBodySize                     = 150_000_000
 	slowTransfersPerType              = 4 // for each kind of slow reader and writer
 	partialRequestCount               = 1000
+
+	// endlessBodySize is the declared length of a slow transfer. The body must
+	// outlast the test, however slow the machine is.
+	endlessBodySize = 100 * largeBodySize
 )
 
 // TestMixedLoadStaysWithinMemoryLimit runs a proxy with 64 MiB that
@@ -220,7 +224,7 @@ func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			reads      bool
 			pause      time.Duration
 		}{
-			{"a client that reads slowly", "/download", true, slowTransferPause},
+			{"a client that reads slowly", "/endless-download", true, slowTransferPause},
 			{"a client that writes slowly", "/swallow", false, slowTransferPause},
 			{"a pod that writes slowly", "/slow-download", true, 0},
 			{"a pod that reads slowly", "/slow-upload", false, 0},
@@ -370,12 +374,15 @@ var bodyPattern = func() []byte {
 }()
 
 // beginLargeTransfer writes the request headers for path: a GET for a download,
-// or otherwise a POST with a Content-Length of largeBodySize.
+// or otherwise a POST with a Content-Length of largeBodySize, or of
+// endlessBodySize for a slow upload.
 func beginLargeTransfer(c io.Writer, path string) error {
-	method := "GET"
-	length := ""
-	if path != "/download" && path != "/slow-download" {
-		method, length = "POST", fmt.Sprintf("Content-Length: %d\r\n", largeBodySize)
+	method, length := "POST", fmt.Sprintf("Content-Length: %d\r\n", largeBodySize)
+	switch path {
+	case "/download", "/endless-download", "/slow-download":
+		method, length = "GET", ""
+	case "/swallow", "/slow-upload":
+		length = fmt.Sprintf("Content-Length: %d\r\n", endlessBodySize)
 	}
 	_, err := fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: helloworld\r\n%s\r\n", method, path, length)
 	return err
@@ -466,9 +473,16 @@ func newTransferBackend(t *testing.T) func(net.Conn) {
 		_, _ = io.Copy(w, r.Body)
 	})
 	mux.HandleFunc("/swallow", func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+	mux.HandleFunc("/endless-download", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(endlessBodySize))
+		for {
+			if _, err := w.Write(bodyPattern); err != nil {
+				return
+			}
+		}
+	})
 	mux.HandleFunc("/slow-download", func(w http.ResponseWriter, _ *http.Request) {
-		// The body must outlast the test, however slow the machine is.
-		w.Header().Set("Content-Length", strconv.Itoa(100*largeBodySize))
+		w.Header().Set("Content-Length", strconv.Itoa(endlessBodySize))
 		for {
 			if _, err := w.Write(bodyPattern[:slowTransferChunkSize]); err != nil {
 				return
