@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -16,12 +17,7 @@ import (
 func TestPushToRegistry(t *testing.T) {
 	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"),
 		requireTool(t, "docker-registry", "docker-registry"), t.TempDir()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := l.Addr().String()
-	_ = l.Close()
+	address := unusedAddress(t)
 	config := filepath.Join(dir, "config.yml")
 	text := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", dir, address)
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
@@ -61,4 +57,20 @@ func TestPushToRegistry(t *testing.T) {
 			t.Errorf("the registry has %s", got)
 		}
 	}
+}
+
+// unusedAddress returns an unused local address. Its port is below the ephemeral
+// range, so that the system does not assign it to a concurrent test in the
+// meantime.
+func unusedAddress(t *testing.T) string {
+	t.Helper()
+	for range 100 {
+		address := fmt.Sprint("127.0.0.1:", 2000+rand.IntN(8000))
+		if l, err := net.Listen("tcp", address); err == nil {
+			_ = l.Close()
+			return address
+		}
+	}
+	t.Fatal("no free port")
+	return ""
 }

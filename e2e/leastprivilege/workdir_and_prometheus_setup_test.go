@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,6 +16,7 @@ import (
 	istiolog "istio.io/istio/pkg/log"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -101,12 +101,10 @@ func (w *cliTestEnv) startPrometheus(config string, args ...string) {
 	t := w.t
 	t.Helper()
 	w.writeFile("prometheus.yml", config)
-	var lc net.ListenConfig
-	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	testutil.NoError(t, errors.Join(err, l.Close()))
-	w.prometheusURL = "http://" + l.Addr().String()
+	address := portalloc.ClaimLoopbackAddress(t)
+	w.prometheusURL = "http://" + address
 	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d",
-		"--web.listen-address="+l.Addr().String())
+		"--web.listen-address="+address)
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
 	cmd.Dir, cmd.Stderr = w.dir, &log

@@ -3,7 +3,6 @@ package demo
 import (
 	"bytes"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -12,20 +11,14 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestRequestDuringStartupWaits verifies that a request that arrives while the
 // demo starts waits for its response and does not disturb later requests.
 func TestRequestDuringStartupWaits(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
 	o := testOptions(&bytes.Buffer{})
-	o.ListenAddr = l.Addr().String()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	o.ListenAddr = testutil.UnusedAddress(t)
 	files, _, err := readManifests(Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -6,7 +6,6 @@ package outside
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -22,6 +21,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // namedCodeBlockPattern matches a Markdown code block that has a file name
@@ -81,27 +82,11 @@ func runCommand(t *testing.T, dir string, args ...string) string {
 	return string(out)
 }
 
-// freeAddress returns an unused local address. Its port is below the ephemeral
-// range, so that the system does not assign it to a concurrent test in the
-// meantime.
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		address := fmt.Sprint("127.0.0.1:", 2000+rand.IntN(8000))
-		if l, err := net.Listen("tcp", address); err == nil {
-			_ = l.Close()
-			return address
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
 // startServer runs the named server program until the test ends, and returns
 // its address.
 func startServer(t *testing.T, dir, program string) string {
 	t.Helper()
-	address := freeAddress(t)
+	address := testutil.UnusedAddress(t)
 	server := exec.Command(filepath.Join(dir, "bin", program), address)
 	var log strings.Builder
 	server.Dir, server.Stdout, server.Stderr = dir, &log, &log
