@@ -58,8 +58,12 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var unavailable atomic.Bool
+	var unavailable, stalled atomic.Bool
+	testEnded := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if stalled.Load() {
+			<-testEnded
+		}
 		if unavailable.Load() || r.URL.Path == "/private" {
 			w.WriteHeader(http.StatusForbidden)
 			return
@@ -67,6 +71,7 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer server.Close()
+	defer close(testEnded)
 	secrets := &Secrets{}
 	c := NewHTTPFilterCompiler(Options{PullSecrets: secrets})
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
@@ -93,9 +98,10 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	if !errors.As(err, &waits) || waits.awaitedResource.DelaysConfigActivation {
 		t.Fatal(err)
 	}
+	stalled.Store(true) // otherwise the new fetch could fail before New returns
 	if _, err := c.New("private", with("new")); !errors.As(err, &waits) ||
 		!waits.awaitedResource.DelaysConfigActivation {
-		t.Errorf("with another secret it is not fetched: %v", err)
+		t.Errorf("with a new secret, got %v, want a fetch in progress", err)
 	}
 }
 
