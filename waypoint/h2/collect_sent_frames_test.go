@@ -4,13 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"runtime/metrics"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
-	"time"
+	"testing/synctest"
 
 	"golang.org/x/net/http2"
 )
@@ -18,83 +15,21 @@ import (
 // This file collects the output of a fixture: the frames that the connection
 // under test sends, and the results that its caller sees.
 
-var endOfOutputPingData = [8]byte{'m', 'a', 'r', 'k'}
-
-// awaitSentFrames gives the streams time to act, and then returns the frames
-// that the connection under test has sent since the last call.
+// awaitSentFrames waits until all goroutines are blocked, and then returns the
+// frames that the connection under test has sent since the last call.
 func (f *frameFixture) awaitSentFrames() []string {
-	var lines []string
-	for round := range 2 {
-		endOfOutputPingData[7] = byte(round)
-		if err := f.framer.WritePing(false, endOfOutputPingData); err != nil {
-			// The connection may be closed. Its earlier frames are still read
-			// below.
-			_ = err
-		}
-		timeout := time.After(30 * time.Second)
-	reading:
-		for {
-			select {
-			case line, ok := <-f.sentFrames:
-				if !ok {
-					// The connection is closed, so all response readers will
-					// finish.
-					for end := time.Now().Add(30 * time.Second); f.pendingResponses.Load() > 0 &&
-						time.Now().Before(end); {
-						time.Sleep(time.Millisecond)
-					}
-					return append(lines, "< closed")
-				}
-				if line == fmt.Sprintf("< PING ack %x", endOfOutputPingData) {
-					break reading
-				}
-				lines = append(lines, line)
-			case <-timeout:
-				return append(lines, "< silence")
-			}
-		}
-		if round == 0 {
-			f.waitUntilQuiet()
-		}
-	}
+	synctest.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	lines := f.sentFrames
+	f.sentFrames = nil
 	return lines
 }
 
-// waitUntilQuiet waits until the test's stream handlers and response readers
-// have nothing more to output. It polls until the process has been idle several
-// times in a row. It requires more idle polls if a goroutine is waiting for the
-// peer.
-//
-// Waiting for all handlers to finish would not work. A handler counts as
-// finished just before its stream is reset, and a handler that waits for the
-// peer never finishes. A fixed sleep would not work either, because on a busy
-// machine no goroutine may run during it.
-func (f *frameFixture) waitUntilQuiet() {
-	end := time.Now().Add(5 * time.Second)
-	for quiet := 0; time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if quiet++; !allOtherGoroutinesBlocked() {
-			quiet = 0
-		}
-		waiting := f.waitingHandlerCount.Load() + f.pendingResponses.Load()
-		f.conn.mu.Lock()
-		running := int64(f.conn.runningHandlerCount) - f.waitingHandlerCount.Load()
-		f.conn.mu.Unlock()
-		if running <= 0 && (quiet > 30 || quiet > 1 && waiting == 0) {
-			return
-		}
-	}
-}
-
-// allOtherGoroutinesBlocked reports whether all goroutines other than the
-// caller are blocked.
-func allOtherGoroutinesBlocked() bool {
-	counts := []metrics.Sample{
-		{Name: "/sched/goroutines/running:goroutines"},
-		{Name: "/sched/goroutines/runnable:goroutines"},
-		{Name: "/sched/goroutines/not-in-go:goroutines"},
-	}
-	metrics.Read(counts)
-	return counts[0].Value.Uint64() <= 1 && counts[1].Value.Uint64() == 0 && counts[2].Value.Uint64() == 0
+func (f *frameFixture) recordFrame(line string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sentFrames = append(f.sentFrames, line)
 }
 
 func (f *frameFixture) collectOutput() string {
@@ -157,14 +92,14 @@ func sameTypeAndStream(a, b string) bool {
 }
 
 // collectFrames reads the frames that the connection under test sends, and
-// sends a description of each frame to the channel f.sentFrames.
+// records a description of each frame.
 func (f *frameFixture) collectFrames() {
-	defer close(f.sentFrames)
+	defer f.recordFrame("< closed")
 	for {
 		frame, err := f.framer.ReadFrame()
 		if err != nil {
-			if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) && !errors.Is(err, syscall.ECONNRESET) {
-				f.sentFrames <- "< unreadable: " + err.Error()
+			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrClosedPipe) {
+				f.recordFrame("< unreadable: " + err.Error())
 			}
 			return
 		}
@@ -176,15 +111,15 @@ func (f *frameFixture) collectFrames() {
 			for _, e := range fr.Fields {
 				line += " " + e.Name + "=" + e.Value
 			}
-			f.sentFrames <- line
+			f.recordFrame(line)
 			ended = fr.StreamEnded()
 		case *http2.DataFrame:
 			if len(fr.Data()) > 0 {
-				f.sentFrames <- fmt.Sprintf("< DATA %d %s", id, fr.Data())
+				f.recordFrame(fmt.Sprintf("< DATA %d %s", id, fr.Data()))
 			}
 			ended = fr.StreamEnded()
 		case *http2.RSTStreamFrame:
-			f.sentFrames <- fmt.Sprintf("< RST_STREAM %d %s", id, fr.ErrCode)
+			f.recordFrame(fmt.Sprintf("< RST_STREAM %d %s", id, fr.ErrCode))
 		case *http2.SettingsFrame:
 			if !fr.IsAck() {
 				line := "< SETTINGS"
@@ -192,26 +127,26 @@ func (f *frameFixture) collectFrames() {
 					line += fmt.Sprintf(" %d=%d", s.ID, s.Val)
 					return nil
 				})
-				f.sentFrames <- line
+				f.recordFrame(line)
 			} else {
-				f.sentFrames <- "< SETTINGS ack"
+				f.recordFrame("< SETTINGS ack")
 			}
 		case *http2.PingFrame:
 			if fr.IsAck() {
-				f.sentFrames <- fmt.Sprintf("< PING ack %x", fr.Data)
+				f.recordFrame(fmt.Sprintf("< PING ack %x", fr.Data))
 			} else {
-				f.sentFrames <- "< PING"
+				f.recordFrame("< PING")
 				_ = f.framer.WritePing(true, fr.Data)
 			}
 		case *http2.GoAwayFrame:
-			f.sentFrames <- fmt.Sprintf("< GOAWAY last=%d %s %s", fr.LastStreamID, fr.ErrCode, fr.DebugData())
+			f.recordFrame(fmt.Sprintf("< GOAWAY last=%d %s %s", fr.LastStreamID, fr.ErrCode, fr.DebugData()))
 		case *http2.WindowUpdateFrame:
-			f.sentFrames <- fmt.Sprintf("< WINDOW_UPDATE %d %d", id, fr.Increment)
+			f.recordFrame(fmt.Sprintf("< WINDOW_UPDATE %d %d", id, fr.Increment))
 		default:
-			f.sentFrames <- "< " + frame.Header().String()
+			f.recordFrame("< " + frame.Header().String())
 		}
 		if ended {
-			f.sentFrames <- fmt.Sprintf("< END %d", id)
+			f.recordFrame(fmt.Sprintf("< END %d", id))
 		}
 	}
 }

@@ -7,21 +7,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// This file contains the server handlers used by the fixtures.
-
-func (f *frameFixture) handleStream(s *Stream) {
-	s.recv.mu.Lock()
-	h := s.recv.nextUnreadHeaders
-	blocks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" ||
-		h.Path == "/never-read"
-	s.recv.mu.Unlock()
-	if blocks {
-		f.waitingHandlerCount.Add(1)
-		defer f.waitingHandlerCount.Add(-1)
-	}
-	fixtureHandler(s)
-}
-
 // fixtureHandler is the server's request handler in the tests that
 // testdata/*.txt describes. The request's method and path select its behavior.
 func fixtureHandler(s *Stream) {

@@ -15,12 +15,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -36,6 +38,9 @@ var updateGolden = flag.Bool("update", false, "rewrite the expected lines of tes
 // followed by the expected output: "<" for frames that the connection sent, and
 // "=" for results that its caller saw. DATA frames are joined and END_STREAM
 // has a separate line, because the writer may split or merge frames.
+//
+// The scripts run in simulated time, because window sizes and rate limits
+// depend on the clock.
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -46,7 +51,8 @@ func TestFixtures(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := runFixtureFile(t, file, string(text))
+		var got string
+		synctest.Test(t, func(t *testing.T) { got = runFixtureFile(t, file, string(text)) })
 		if got == string(text) {
 			continue
 		}
@@ -130,33 +136,22 @@ type frameFixture struct {
 	framer             *http2.Framer
 	headerBlockBuf     bytes.Buffer
 	enc                *hpack.Encoder
-	sentFrames         chan string // frames sent by conn; closed at its end
 	clientOrServerRole string
 
-	waitingHandlerCount atomic.Int64 // handlers that may wait for the peer
-	pendingResponses    atomic.Int64 // responses still being read
-
 	mu          sync.Mutex
+	sentFrames  []string // frames sent by conn
 	resultLines []string
 }
 
+// newFrameFixture connects a [Conn] to a scripted peer in memory. It must be
+// called in a synctest bubble.
 func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := bufconn.Listen(1 << 20)
 	defer func() { _ = l.Close() }()
-	ours, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	theirs, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := &frameFixture{
-		t: t, file: file, peerConn: theirs, clientOrServerRole: role, sentFrames: make(chan string, 10000),
-	}
+	accepted := make(chan net.Conn)
+	go func() { accepted <- testutil.Must(l.Accept()) }()
+	ours, theirs := testutil.Must(l.Dial()), <-accepted
+	f := &frameFixture{t: t, file: file, peerConn: theirs, clientOrServerRole: role}
 	f.enc = hpack.NewEncoder(&f.headerBlockBuf)
 	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
 	f.framer.AllowIllegalWrites = true
@@ -186,7 +181,7 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 		}
 	}
 	if role == "server" {
-		f.conn = NewServer(ours, o, f.handleStream)
+		f.conn = NewServer(ours, o, fixtureHandler)
 	} else {
 		f.conn = NewClient(ours, o)
 		first := make([]byte, len(http2.ClientPreface))
@@ -215,7 +210,9 @@ func (f *frameFixture) close() {
 	f.conn.Close(nil)
 }
 
+// runScriptLine runs one line and waits for its effects.
 func (f *frameFixture) runScriptLine(line string) {
+	defer synctest.Wait()
 	words := splitQuoted(line)
 	if words[0] == "!" {
 		f.runClientAction(words[1:])
@@ -374,14 +371,13 @@ func (f *frameFixture) runClientAction(words []string) {
 		f.recordResult("= " + err.Error())
 		return
 	}
-	f.pendingResponses.Add(1)
 	go f.readResponse(s)
 }
 
 func (f *frameFixture) readResponse(s *Stream) {
 	start := fmt.Sprintf("= %d:", s.id)
 	line := start
-	defer func() { f.recordResult(line); f.pendingResponses.Add(-1) }()
+	defer func() { f.recordResult(line) }()
 	for {
 		var h message.Head
 		end, err := s.ReadHead(&h)

@@ -3,11 +3,16 @@ package h2
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 // TestStalledStreamsAreShedFirst verifies that ShedStream resets stalled
 // streams first, oldest first, and then the remaining streams, newest first.
 func TestStalledStreamsAreShedFirst(t *testing.T) {
+	synctest.Test(t, testStalledStreamsAreShedFirst)
+}
+
+func testStalledStreamsAreShedFirst(t *testing.T) {
 	const head = " :method=POST :scheme=http :authority=a :path="
 	for _, c := range []struct {
 		streams [3]string // paths of streams 1, 3 and 5
