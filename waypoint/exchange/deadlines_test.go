@@ -50,6 +50,7 @@ func TestPerTryTimersDoNotResetNextRetry(t *testing.T) {
 	for name, start := range map[string]func(*deadlines){
 		"timeout":      func(d *deadlines) { d.startTimer(time.Second, endReasonPerTryTimeout) },
 		"idle timeout": func(d *deadlines) { d.startIdleTimer(time.Second, endReasonPerTryIdleTimeout) },
+		"max duration": func(d *deadlines) { d.startTimer(time.Second, endReasonUpstreamMaxDuration) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

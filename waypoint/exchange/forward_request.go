@@ -243,8 +243,9 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
 		}
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
-			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry",
-				strconv.FormatBool(failed.hasFlag(reasonIsTimeout)))
+			// Envoy treats the cluster's max_stream_duration as a reset.
+			timedOut := failed.hasFlag(reasonIsTimeout) && failed.requestEndReason != endReasonUpstreamMaxDuration
+			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(timedOut))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.

@@ -43,7 +43,7 @@ type failureCategorySet uint8
 
 const (
 	reasonIsTimeout failureCategorySet = 1 << iota // a timer ended the request or attempt
-	// A per-try timeout; a retry may follow.
+	// A timeout that limits one attempt; a retry may follow.
 	reasonIsPerTryTimeout
 	reasonIsStreamTimeout // a timeout of the whole stream
 	// Attributable to the attempt's endpoint.
@@ -78,7 +78,7 @@ var (
 		failures.DurationLimit, "max_stream_duration", reasonIsTimeout|reasonIsStreamTimeout, 0)
 	endReasonUpstreamMaxDuration = newEndReason(408, "UMSDR", "upstream_max_stream_duration_reached",
 		"upstream max stream duration reached", failures.DurationLimit, "max_stream_duration",
-		reasonIsTimeout|reasonIsStreamTimeout, 0)
+		reasonIsTimeout|reasonIsStreamTimeout|reasonIsPerTryTimeout, retryOnAnyReset)
 	endReasonRequestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
 		"request_timeout", reasonIsTimeout|reasonIsStreamTimeout, 0)
 	// endReasonFilterTimeout means that a filter called Interrupt.

@@ -20,7 +20,7 @@ func TestRetryOnMatchesResets(t *testing.T) {
 	any := []*requestEndReason{
 		endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream, endReasonRemoteReset,
 		endReasonLocalReset, endReasonConnTerminated, endReasonProtocolError,
-		endReasonPerTryTimeout, endReasonPerTryIdleTimeout,
+		endReasonPerTryTimeout, endReasonPerTryIdleTimeout, endReasonUpstreamMaxDuration,
 	}
 	for on, want := range map[string][]*requestEndReason{
 		istiodDefaultRetryOn: {endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream}, "5xx": any,

@@ -255,6 +255,9 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 	case f.hasFlag(reasonIsStreamTimeout) && a.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
+	case f.requestEndReason == endReasonUpstreamMaxDuration:
+		// As in Envoy, a stream that reaches this limit does not count against
+		// its endpoint.
 	case f.hasFlag(reasonIsTimeout):
 		h.ReportToOutlierDetection(cluster.OutcomeTimedOut)
 		h.Stats.RequestsTimeout.Add(1)

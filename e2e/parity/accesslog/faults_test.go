@@ -189,6 +189,9 @@ func addFaultRoutes(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 	route("/overflow", jsonObject{"cluster": "overflow"})
 	route("/http2", jsonObject{"cluster": "http2"})
 	route("/short", jsonObject{"cluster": "short"})
+	route("/retried-short", jsonObject{
+		"cluster": "short", "retry_policy": jsonObject{"retry_on": "reset", "num_retries": 1},
+	})
 	route("/dropped", jsonObject{"cluster": "dropped"})
 	route("/nearly-dropped", jsonObject{"cluster": "nearly-dropped"})
 	route("/unresolved", jsonObject{"cluster": "unresolved"})
