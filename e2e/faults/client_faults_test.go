@@ -32,7 +32,7 @@ func clientConnScenario(timing faultInjectionPhase) faultScenario {
 	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
 		r := s.startLocalRelay(tcpDialer(s.waypointAddr))
-		r.sitsBetweenClientAndWaypoint = true
+		r.sitsBetweenClientAndWaypoint.Store(true)
 		defer r.close()
 		clients := s.newClient("client", r.addr)
 		defer clients.Close()

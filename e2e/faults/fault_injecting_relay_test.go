@@ -50,7 +50,7 @@ type faultRelay struct {
 	// sitsBetweenClientAndWaypoint is true if the relay's target is the
 	// waypoint rather than a peer. Faults then affect the data that a client
 	// sends.
-	sitsBetweenClientAndWaypoint bool
+	sitsBetweenClientAndWaypoint atomic.Bool
 
 	mu sync.Mutex
 	// listener is a [net.Listener], a fullBacklogListener, or nil if the relay
@@ -131,7 +131,7 @@ func (r *faultRelay) startFault(fault string, at faultInjectionPhase) error {
 	if at != faultOnConnect {
 		return nil
 	}
-	if fault != faultRefused && (fault != faultUnresponsive || r.sitsBetweenClientAndWaypoint) {
+	if fault != faultRefused && (fault != faultUnresponsive || r.sitsBetweenClientAndWaypoint.Load()) {
 		r.closeConns()
 		return nil
 	}
@@ -172,7 +172,7 @@ func (r *faultRelay) endFault() error {
 	t := r.fault
 	r.fault = nil
 	reopen := t != nil && t.timing == faultOnConnect &&
-		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint)
+		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint.Load())
 	r.mu.Unlock()
 	if t != nil {
 		close(t.faultEnded)
@@ -198,7 +198,7 @@ func (r *faultRelay) serve(accepted net.Conn) {
 	if err != nil {
 		return // the target is unreachable too
 	}
-	if l.peerConn = dialed; r.sitsBetweenClientAndWaypoint {
+	if l.peerConn = dialed; r.sitsBetweenClientAndWaypoint.Load() {
 		l.waypointConn, l.peerConn = dialed, accepted
 	}
 	r.mu.Lock()

@@ -32,7 +32,7 @@ type Options struct {
 	// The default is GET.
 	AllowedMethod string
 	// EditResources, if not nil, modifies the configuration that istiod
-	// generated. It is called for each side.
+	// generated. It is called for each side, and never concurrently.
 	EditResources func(s *ProxyUnderTest, r *testmesh.XDSResources)
 	// ServeTunnel is the pod's application. It is called for each tunnel, and
 	// the tunnel is closed when it returns.
@@ -93,6 +93,7 @@ func Start(t testing.TB, o Options) *Lab {
 	lab := &Lab{CA: ca}
 	var errs [2]error
 	var wg sync.WaitGroup
+	var editMu sync.Mutex // the two proxies start concurrently
 	binary := WaypointBinary(t) // slow, so not covered by the timeout
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
@@ -108,7 +109,11 @@ func Start(t testing.TB, o Options) *Lab {
 			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: o.AllowedMethod},
 		}
 		if o.EditResources != nil {
-			s.config.EditResources = func(r *testmesh.XDSResources) { o.EditResources(s, r) }
+			s.config.EditResources = func(r *testmesh.XDSResources) {
+				editMu.Lock()
+				defer editMu.Unlock()
+				o.EditResources(s, r)
+			}
 		}
 		s.DestinationPod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
 		setup := proxyproc.ProxySetup{

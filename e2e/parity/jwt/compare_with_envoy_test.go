@@ -224,8 +224,8 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequestByPath: map[string]string{},
 				}
 			}
-			l := s.Listen()
-			go func() { _ = http.Serve(l, servers[s.Name]) }() // returns when the listener closes
+			l, server := s.Listen(), servers[s.Name]
+			go func() { _ = http.Serve(l, server) }() // returns when the listener closes
 			configureCases(t, r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
