@@ -226,11 +226,12 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 				}
 			}
 			server := grpc.NewServer()
-			servicev3.RegisterAuthorizationServer(server, services[s.Name])
+			service := services[s.Name]
+			servicev3.RegisterAuthorizationServer(server, service)
 			l, l2 := s.Listen(), s.Listen()
 			t.Cleanup(server.Stop)
-			go func() { _ = server.Serve(l) }()                  // returns when Stop is called
-			go func() { _ = http.Serve(l2, services[s.Name]) }() // returns when the listener closes
+			go func() { _ = server.Serve(l) }()         // returns when Stop is called
+			go func() { _ = http.Serve(l2, service) }() // returns when the listener closes
 			addXDSResourcesForTestCases(t, r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
