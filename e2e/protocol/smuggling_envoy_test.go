@@ -55,9 +55,10 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	}
 }
 
-// optionalResponseSuffix marks a response in a test case file that Envoy sends
-// but that the client does not always receive. When Envoy closes the connection
-// after a response, the tunnel may close before the response is delivered.
+// optionalResponseSuffix marks a line in a test case file that depends on
+// timing in Envoy. When Envoy closes the connection after a response, the
+// tunnel may close before the response is delivered. When Envoy resets a
+// stream, it may or may not have forwarded the request headers.
 const optionalResponseSuffix = " (may be lost)"
 
 // matchesExpectedLines reports whether got, the lines that describe the outcome
