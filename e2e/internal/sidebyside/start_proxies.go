@@ -93,7 +93,8 @@ func Start(t testing.TB, o Options) *Lab {
 	lab := &Lab{CA: ca}
 	var errs [2]error
 	var wg sync.WaitGroup
-	var editMu sync.Mutex // the two proxies start concurrently
+	// The two proxies start concurrently.
+	var editMu sync.Mutex
 	binary := WaypointBinary(t) // slow, so not covered by the timeout
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
