@@ -17,12 +17,25 @@ import (
 
 // awaitSentFrames waits until all goroutines are blocked, and then returns the
 // frames that the connection under test has sent since the last call.
+//
+// A connection that hangs would look like one that correctly ignores a frame.
+// An open connection must therefore acknowledge a PING, or the result ends with
+// "< no PING ack".
 func (f *frameFixture) awaitSentFrames() []string {
+	synctest.Wait()
+	probe := [8]byte{'a', 'l', 'i', 'v', 'e'}
+	_ = f.framer.WritePing(false, probe) // fails if the connection is closed
 	synctest.Wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	lines := f.sentFrames
 	f.sentFrames = nil
+	if i := slices.Index(lines, fmt.Sprintf("< PING ack %x", probe)); i >= 0 {
+		return slices.Delete(lines, i, i+1)
+	}
+	if !slices.Contains(lines, "< closed") {
+		lines = append(lines, "< no PING ack")
+	}
 	return lines
 }
 

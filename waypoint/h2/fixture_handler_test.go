@@ -53,6 +53,10 @@ func fixtureHandler(s *Stream) {
 
 func echoWithResponse(s *Stream, response *message.Head) {
 	_ = s.WriteHead(response, false)
-	_, _ = io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{s})
+	// A reset fails reads just before it fails writes, so CloseWrite could
+	// still send END_STREAM after an error.
+	if _, err := io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{s}); err != nil {
+		return
+	}
 	_ = s.CloseWrite(s.Trailer())
 }
