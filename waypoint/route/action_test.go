@@ -61,6 +61,16 @@ func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 	}
 }
 
+// TestDefaultRouteOfOlderIstiod verifies that the route that older istiod
+// releases generate for a Service compiles without a warning.
+func TestDefaultRouteOfOlderIstiod(t *testing.T) {
+	r := compileOneRoute(t,
+		`route: {cluster: c, timeout: 0s, max_stream_duration: {max_stream_duration: 0s, grpc_timeout_header_max: 0s}}`)
+	if f := r.Forward; f.Timeout != 0 || f.MaxGRPCTimeout != 0 {
+		t.Errorf("timeout = %v, gRPC limit = %v; want no limits", f.Timeout, f.MaxGRPCTimeout)
+	}
+}
+
 func TestRetryPolicyBoundaryValues(t *testing.T) {
 	const priorities = `retry_priority: {name: p, typed_config: {update_frequency: 1,
 		"@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig}}`

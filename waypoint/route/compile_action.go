@@ -205,7 +205,11 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
 		f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
-		c.warnIgnoredField(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
+		// The default route of older istiod releases sets neither limit. The
+		// call then ends at its own deadline under both settings.
+		if f.MaxGRPCTimeout != 0 || f.Timeout != 0 {
+			c.warnIgnoredField(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
+		}
 	}
 }
 
