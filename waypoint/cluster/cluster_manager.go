@@ -15,7 +15,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
 // Options holds the dependencies and settings of a [Manager].
@@ -24,9 +23,6 @@ type Options struct {
 	// requests wait for the first endpoints. If it is zero, they fail
 	// immediately.
 	ClusterWarmingTimeout time.Duration
-	// SocketBufferBudget limits the kernel buffers of connections that do not
-	// use HBONE. If it is nil, they are not limited.
-	SocketBufferBudget *sockbuf.Budget
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
 	// the current certificates and roots are used.

@@ -3,9 +3,6 @@ package hbone
 import (
 	"errors"
 	"net"
-
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
 // A socket is a TCP connection that saves CPU time by using raw system calls
@@ -21,28 +18,6 @@ import (
 type socket struct {
 	*net.TCPConn
 	readState, writeState socketSyscallState
-	// These are nil unless LimitKernelSocketBuffers was called.
-	receiveBuffer, sendBuffer *sockbuf.Buffer
-}
-
-// LimitKernelSocketBuffers counts the kernel's socket buffers for c against the
-// given memory budget. It must be called before c is used. It does nothing
-// unless c is a TCP connection from [FromNetConn].
-func LimitKernelSocketBuffers(c message.TransportConn, budget *sockbuf.Budget) {
-	s, ok := ToNetConn(c).(*socket)
-	if !ok {
-		return
-	}
-	if raw, err := s.SyscallConn(); err == nil {
-		s.receiveBuffer, s.sendBuffer = budget.Track(raw, sockbuf.Receive), budget.Track(raw, sockbuf.Send)
-	}
-}
-
-// Close implements net.Conn.
-func (s *socket) Close() error {
-	s.receiveBuffer.Close()
-	s.sendBuffer.Close()
-	return s.TCPConn.Close()
 }
 
 // asSocket returns c as a socket, or nil if c is not a TCP connection.

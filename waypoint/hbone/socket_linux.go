@@ -70,7 +70,6 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	case t.err != nil:
 		return 0, s.wrapAsNetOpError("read", t.err)
 	}
-	s.receiveBuffer.RecordBytesTransferred(t.n)
 	return t.n, nil
 }
 
@@ -88,7 +87,6 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
-	s.sendBuffer.RecordBytesTransferred(len(p))
 	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Write(step)
 	t.buf = nil
