@@ -21,6 +21,18 @@ type Stage struct {
 	// request that matches Shadow must be checked with ext_authz, which is
 	// outside this package.
 	Provider string
+	// TCP, if not nil, replaces the stage for a request whose HTTP field is
+	// false. Istio enforces other rules on such a connection: it drops the HTTP
+	// conditions of a DENY rule, and ignores an ALLOW rule that has any.
+	TCP *Stage
+}
+
+// forRequest returns the stage that applies to the protocol of r.
+func (s *Stage) forRequest(r *Request) *Stage {
+	if s.TCP != nil && !r.HTTP {
+		return s.TCP
+	}
+	return s
 }
 
 // A Chain is the sequence of authorization stages that a request passes
@@ -75,7 +87,7 @@ func (v Verdict) String() string {
 func (c Chain) Decide(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
-		if !v.updateFromRBACFilter(i, &c[i], r) {
+		if !v.updateFromRBACFilter(i, c[i].forRequest(r), r) {
 			break
 		}
 	}
@@ -147,18 +159,19 @@ func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 	x := ChainExplanation{Verdict: Verdict{Decision: Decision{Allowed: true}, Stage: -1}}
 	reached := true
 	for i := range c {
-		s := StageExplanation{Provider: c[i].Provider, Reached: reached}
-		if c[i].Shadow != nil {
-			e := c[i].Shadow.ExplainTop(r, n)
+		stage := c[i].forRequest(r)
+		s := StageExplanation{Provider: stage.Provider, Reached: reached}
+		if stage.Shadow != nil {
+			e := stage.Shadow.ExplainTop(r, n)
 			s.Shadow = &e
 		}
-		if c[i].Enforced != nil {
-			e := c[i].Enforced.ExplainTop(r, n)
+		if stage.Enforced != nil {
+			e := stage.Enforced.ExplainTop(r, n)
 			s.Enforced = &e
 		}
 		x.Stages = append(x.Stages, s)
 		if reached {
-			reached = x.Verdict.updateFromRBACFilter(i, &c[i], r)
+			reached = x.Verdict.updateFromRBACFilter(i, stage, r)
 		}
 	}
 	return x

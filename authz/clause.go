@@ -6,6 +6,47 @@ import "net/netip"
 // and [Not] combine tests of request attributes, such as [Header] and [Path].
 // Only this package defines clause types, so the evaluator and the indexes
 // support all of them.
+//
+// # Ambiguous attributes
+//
+// Some attributes have no single value, such as a header that was sent on two
+// lines or an address that the proxy does not know. A clause on such an
+// attribute can match in two ways. It matches certainly if every value matches.
+// It matches possibly if any value matches, or if the comma-joined values do.
+//
+// A policy that allows must match certainly. A policy that denies or logs only
+// needs to match possibly. Negation swaps the two modes. As a result, an allow
+// never depends on the more favorable of two header lines, and a client cannot
+// evade a deny by adding a second line, however deeply negations are nested. If
+// an attribute has a single value, both modes agree and the decision is the
+// same as Envoy's.
+//
+// # Differences from Envoy
+//
+//   - Envoy 1.40 matches the lines of a repeated header individually and
+//     accepts any match, even for an allow. Here an allow requires all lines to
+//     match. A deny also tests the comma-joined value, which Envoy used before
+//     the fix for CVE-2026-26308. For the headers that Envoy coalesces into one
+//     line (see [OneLine]), Envoy tests only the joined value. Here an allow
+//     requires both the joined value and each line to match, and a deny also
+//     matches on any single line.
+//   - Envoy treats a peer without an IP address as outside every range, so a
+//     deny by address does not stop it. Here an unknown address matches no
+//     allow and matches every deny.
+//   - In Envoy, an IPv4-mapped IPv6 address (::ffff:10.0.0.1), which
+//     x-forwarded-for may contain, is only in IPv6 ranges. Here it also
+//     possibly matches the ranges of the IPv4 address, so that a deny of
+//     10.0.0.0/8 applies to it. An allow behaves as in Envoy.
+//   - Envoy takes the remote address from x-forwarded-for if it is configured
+//     to read that header. Here a deny by remote address also tests the peer
+//     that sent the header ([Request].AlsoRemoteIP).
+//   - In a deny, a case-sensitive pattern for the host (:authority) is matched
+//     case-insensitively, because host names are case-insensitive. istiod sent
+//     such patterns for request.headers[:authority] before 1.30.8 and 1.31.4.
+//     An allow uses the pattern as written.
+//   - Envoy treats a TLS client without a certificate as authenticated with an
+//     empty name. Here such a client is unauthenticated, and its [Request] has
+//     no Peer.
 type Clause interface{ implementsClause() }
 
 // And matches if all of its clauses match. An empty And matches every request.
@@ -22,7 +63,7 @@ type Always struct{}
 
 // Header tests a header or pseudo-header (:method, :authority, :path, :scheme),
 // like envoy.config.route.v3.HeaderMatcher. The name "host" is an alias for
-// :authority. See the package documentation for how repeated headers and the
+// :authority. See [Clause] for how repeated headers and the
 // letter case of hosts are handled.
 type Header struct {
 	Name string // case-insensitive
@@ -76,7 +117,7 @@ type Path struct{ Pattern Pattern }
 type URITemplate struct{ Template Template }
 
 // IP is a clause that tests whether an IP address of the request is in the CIDR
-// range Range. The field Of selects the address. See the package documentation
+// range Range. The field Of selects the address. See [Clause]
 // for how IPv4-mapped IPv6 addresses are handled.
 type IP struct {
 	Of    Address
@@ -100,7 +141,7 @@ type DestinationPort struct{ From, To uint32 }
 
 // AddressText is a clause that tests the string form of one of the request's IP
 // addresses, such as "10.0.0.1" or "2001:db8::1", against a pattern. See the
-// package documentation for how IPv4-mapped IPv6 addresses are handled.
+// documentation of [Clause] for how IPv4-mapped IPv6 addresses are handled.
 type AddressText struct {
 	Of Address
 	// Port selects the decimal port number instead of the IP address. If Port

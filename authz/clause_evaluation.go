@@ -9,7 +9,7 @@ import (
 // attribute, such as a repeated header or an unknown address. In certainMatch
 // mode, the clause must match under every interpretation of the attribute. In
 // possibleMatch mode, one matching interpretation is enough. See "Ambiguous
-// attributes" in the package documentation.
+// attributes" in the documentation of Clause.
 type ambiguousInputMode uint8
 
 const (

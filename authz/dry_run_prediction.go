@@ -10,10 +10,11 @@ package authz
 func (c Chain) DecideAsEnforced(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
-		sets := [2]*PolicySet{c[i].Enforced}
+		stage := c[i].forRequest(r)
+		sets := [2]*PolicySet{stage.Enforced}
 		// The shadow rules of a CUSTOM stage are not a dry run.
-		if c[i].Provider == "" {
-			sets[1] = c[i].Shadow
+		if stage.Provider == "" {
+			sets[1] = stage.Shadow
 		}
 		var allow *Decision
 		for _, set := range sets {

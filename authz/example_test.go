@@ -3,6 +3,7 @@ package authz_test
 import (
 	"encoding/json"
 	"fmt"
+	"log"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,24 @@ import (
 )
 
 func Example() {
+	const manifests = `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-admin, namespace: shop}
+spec:
+  action: DENY
+  rules: [{to: [{operation: {paths: [/admin]}}]}]
+`
+	chain, err := policyfile.Parse(manifests)
+	if err != nil {
+		log.Fatal(err)
+	}
+	r := &authz.Request{HTTP: true, Method: "GET", Path: "/admin"}
+	fmt.Println(chain.Decide(r).Allowed)
+	// Output: false
+}
+
+func ExampleCompile() {
 	set, err := authz.Compile(authz.Allow, []authz.Policy{{
 		Name: "ns[shop]-policy[read-only]-rule[0]",
 		Permissions: []authz.Clause{authz.And{

@@ -2,10 +2,55 @@ package authz
 
 import "net/netip"
 
+// The linear evaluator (clause_evaluation.go) evaluates one policy after
+// another and directly follows the semantics. It is also the fastest for a few
+// policies. With six or more policies, an index selects the policies to
+// evaluate:
+//
+//   - Keys. From each policy, the indexer extracts conditions that are
+//     necessary for a match and that can be looked up, such as "the path is /a
+//     or /b", "the path starts with /api/" or "the namespace in the peer's
+//     identity is shop". Each condition is a list of keys, at least one of
+//     which a matching request must have. Negated clauses and substring matches
+//     yield no keys.
+//   - Nodes. A node partitions policies by their keys. Each policy is filed
+//     under the condition whose most frequent key is rarest among the node's
+//     policies: by path if they all share a principal, and by principal if they
+//     share a path. If many policies share a key, they are partitioned again by
+//     their other conditions. A policy without a condition is evaluated for
+//     every request.
+//   - Tables. Exact values are stored in maps. Prefixes and suffixes are stored
+//     in sorted lists in which each string links to the longest other string
+//     that is a prefix of it, so that one binary search finds all prefixes of a
+//     value. Address ranges are stored the same way. The peer's identity is
+//     split into namespace and service account once per request.
+//   - Search. The search tracks the position of the first matching policy found
+//     so far, and stops scanning each candidate list at that position. It does
+//     not merge, sort or allocate. The same few lookups establish that no
+//     policy matches.
+//   - Step limit. Once a search has taken twice as many steps as the index has
+//     members, all members are evaluated in order instead. A header with a
+//     hundred lines that all lead to the same policies therefore costs at most
+//     a few times as much as it would without an index.
+//
+// Keys only select candidates. The linear evaluator always evaluates each
+// candidate in full, so the only possible index error is an omitted candidate.
+// To prevent that, the index looks up every value that can satisfy a clause.
+// For a policy that only needs to match possibly, that means each line of a
+// header and the joined lines, and all ranges if an address is unknown. The
+// randomized tests and FuzzIndexedIsPlain compare the index with the linear
+// evaluator.
+//
+// An Or with ten or more alternatives gets a separate index of the same design.
+// Six and ten are the sizes at which lookups become cheaper than linear
+// evaluation (BenchmarkCrossover measures two to six policies and four to
+// twelve alternatives, depending on the clause type). An index adds 25 to 80
+// bytes to the 250 to 800 bytes of a policy (BenchmarkMemory). It has at most
+// twice as many entries as there are clauses, however the policies share keys.
+
 // A policyLookupIndex quickly finds the first policy in a long list that
 // matches a request. It can also index the operands of a large [Or] clause
-// instead of policies. See "Indexing of large sets" in the package
-// documentation.
+// instead of policies.
 //
 // The index uses table lookups only to rule out policies that cannot match. The
 // remaining policies are evaluated in full.

@@ -102,6 +102,9 @@ func (c Chain) UsePeerIdentity() {
 				set.identityFromPeerCertificate = true
 			}
 		}
+		if stage.TCP != nil {
+			Chain{*stage.TCP}.UsePeerIdentity()
+		}
 	}
 }
 

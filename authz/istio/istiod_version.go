@@ -27,18 +27,14 @@ const (
 )
 
 // oldestSupportedVersion is the first release with service waypoints in their
-// current form. latestKnownVersion is the last release whose release notes were
-// reviewed.
-const (
-	oldestSupportedVersion = V124
-	latestKnownVersion     = V132 + 1
-)
+// current form.
+const oldestSupportedVersion = V124
 
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
 // "1.29.1-distroless". The empty string yields [Newest]. A version without a
-// patch number means the first release of that minor version. A version that is
-// newer than all known releases is treated as 1.32; use [EffectiveVersion] to
-// detect that case. A version before 1.24 is an error.
+// patch number means the first release of that minor version. A minor version
+// after 1.32 is treated as 1.32; use [EffectiveVersion] to detect that case. A
+// version before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
 	if s == "" {
 		return Newest, nil
@@ -63,16 +59,16 @@ func ParseVersion(s string) (Version, error) {
 	if v < oldestSupportedVersion {
 		return 0, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
 	}
-	if v > latestKnownVersion {
+	if v>>8 > V132>>8 {
 		return V132, nil
 	}
 	return v, nil
 }
 
 // EffectiveVersion reports whether the Istio version s is newer than the newest
-// release that this package supports. If so, [ParseVersion] treats s as that
-// release, and EffectiveVersion returns the release's name, such as "1.32". Use
-// it to warn the user about the substitution.
+// minor version that this package supports. If so, [ParseVersion] treats s as
+// that version, and EffectiveVersion returns its name, such as "1.32". Use it to
+// warn the user about the substitution.
 func EffectiveVersion(s string) (known string, ok bool) {
 	v, err := ParseVersion(s)
 	if err != nil || v != V132 {

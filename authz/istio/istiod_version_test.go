@@ -7,7 +7,7 @@ func TestParseVersion(t *testing.T) {
 		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": versionFromMinorAndPatch(27, 3),
 		"1.29.1-distroless": versionFromMinorAndPatch(29, 1),
 		"1.31.0-rc.0":       versionFromMinorAndPatch(31, 0), "1.32.0": V132, "1.32.1": versionFromMinorAndPatch(32, 1),
-		"1.32.9": V132, "1.40.2": V132,
+		"1.32.9": versionFromMinorAndPatch(32, 9), "1.40.2": V132,
 		"1.28.300": versionFromMinorAndPatch(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
@@ -32,7 +32,7 @@ func TestParseVersion(t *testing.T) {
 // release.
 func TestEffectiveVersion(t *testing.T) {
 	for s, want := range map[string]string{
-		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "1.32", "1.33": "1.32",
+		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "", "1.33": "1.32",
 		"v1.40.2": "1.32", "latest": "",
 	} {
 		if got, ok := EffectiveVersion(s); got != want && ok || ok != (want != "") {

@@ -1,6 +1,7 @@
 package policyfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -49,6 +50,9 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 		if err != nil {
 			return nil, toOpaqueError(err)
 		}
+		if err := addTCPStages(part, set, t); err != nil {
+			return nil, toOpaqueError(err)
+		}
 		chain = append(chain, part...)
 	}
 	if len(chain) == 0 {
@@ -58,6 +62,30 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	chain.UsePeerIdentity()
 	o.logUnenforcedSettings(set)
 	return chain, nil
+}
+
+// addTCPStages gives each stage of chain, which was compiled for HTTP requests
+// to t, the rules that Istio enforces on TCP connections instead. Without them,
+// a request that lacks Request.HTTP would pass every DENY on a path or method.
+func addTCPStages(chain authz.Chain, set *manifest.Set, t istio.Target) error {
+	t.TCP = true
+	rules, err := istio.Compile(set.IstioPolicies(), t)
+	if err != nil {
+		return err
+	}
+	tcp, err := rules.Chain()
+	if err != nil {
+		return err
+	}
+	action := func(s *authz.Stage) authz.Action { return cmp.Or(s.Enforced, s.Shadow).Action() }
+	for i := range chain {
+		for j := range tcp {
+			if tcp[j].Provider == chain[i].Provider && action(&tcp[j]) == action(&chain[i]) {
+				chain[i].TCP = &tcp[j]
+			}
+		}
+	}
+	return nil
 }
 
 // logUnenforcedSettings logs the settings in set that the application has to

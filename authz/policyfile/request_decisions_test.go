@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -135,6 +136,33 @@ func TestDryRunPredictsEnforcement(t *testing.T) {
 			if strings.Contains(log.String(), "would be denied") != (now && !want) ||
 				(response.Code == http.StatusOK) != now {
 				t.Errorf("%q, %s: status %d, log %q", dry, method, response.Code, &log)
+			}
+		}
+	}
+}
+
+// TestRequestWithoutHTTPGetsTCPRules verifies that a caller who forgets
+// Request.HTTP cannot get past a policy with HTTP conditions.
+func TestRequestWithoutHTTPGetsTCPRules(t *testing.T) {
+	const header = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, namespace: a}\nspec: "
+	for spec, want := range map[string]bool{
+		"{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}":                false,
+		"{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}":                           false,
+		"{action: DENY, rules: [{to: [{operation: {paths: [/admin], ports: ['81']}}]}]}": true,
+		"{rules: [{to: [{operation: {ports: ['80']}}]}]}":                                true,
+	} {
+		chain, err := policyfile.Parse(header + spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := &authz.Request{Method: "GET", Path: "/admin", Destination: netip.MustParseAddrPort("10.0.0.1:80")}
+		for name, got := range map[string]bool{
+			"Decide":           chain.Decide(r).Allowed,
+			"Explain":          chain.Explain(r).Verdict.Allowed,
+			"DecideAsEnforced": chain.DecideAsEnforced(r).Allowed,
+		} {
+			if got != want {
+				t.Errorf("%s with %s: allowed = %v, want %v", name, spec, got, want)
 			}
 		}
 	}

@@ -108,9 +108,9 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		before := t.columnNames != nil
 		switch whole := strings.Join(row, string(t.separator)); {
 		case t.readRow(row, onEntry) > 0:
+		case slices.Equal(row, t.columnNames): // A header row is not a line of the log.
 		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
-			// A title or a header row.
-			isProxyLogLine(row[sortCSVColumnsByValueLength(row)[0]]), slices.Equal(row, t.columnNames):
+			isProxyLogLine(row[sortCSVColumnsByValueLength(row)[0]]):
 			t.logReader.countProxyLogLine()
 		default:
 			t.logReader.countUnparsedLine(whole)

@@ -59,7 +59,8 @@ type observedRequestKey struct {
 // wildcardThresholdWhenFull.
 const maxRequestKeys = 200_000
 
-// The reasons for generating no rule for an entry.
+// The reasons for generating no rule for an entry. They are keys in the JSON
+// output of "waypoint authz suggest", so their wording must not change.
 const (
 	skipReasonRequestRejected = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
 	skipReasonNoService       = "the log does not identify a destination Service; specify it with --for"
@@ -74,6 +75,25 @@ const (
 		"methods and paths"
 	skipReasonTooManyPaths = "too many distinct paths"
 )
+
+// SkippedByCode is like s.SkippedByReason, but its keys are short codes.
+func (s *PolicyGenerator) SkippedByCode() map[string]int {
+	codes := map[string]string{
+		skipReasonRequestRejected:        "rejected",
+		skipReasonNoService:              "no-service",
+		skipReasonNoIdentity:             "no-identity",
+		skipReasonClientSideLog:          "client-side-log",
+		skipReasonNotExpressibleInPolicy: "not-expressible",
+		skipReasonUnknownDestination:     "unknown-destination",
+		skipReasonNoIdentityAtZtunnel:    "no-identity-at-ztunnel",
+		skipReasonTooManyPaths:           "too-many-paths",
+	}
+	out := map[string]int{}
+	for reason, n := range s.SkippedByReason {
+		out[codes[reason]] = n
+	}
+	return out
+}
 
 // Add counts the logged request e as observed traffic that the generated
 // policies should allow. If no rule can be generated for e, Add counts it in

@@ -74,3 +74,23 @@ func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 		}
 	}
 }
+
+// TestSkipReasonsAreFrozen pins the keys of "leftOut" and "leftOutByCode" in the
+// JSON output of "waypoint authz suggest".
+func TestSkipReasonsAreFrozen(t *testing.T) {
+	for reason, code := range map[string]string{
+		"the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)":                         "rejected",
+		"the log does not identify a destination Service; specify it with --for":                                    "no-service",
+		"the client had no identity, so a rule for that client would allow all clients":                             "no-identity",
+		"the entry is from the client's proxy, which does not log its own identity; use the destination's log":      "client-side-log",
+		"the path, method or client cannot be expressed in a policy":                                                "not-expressible",
+		"the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f": "unknown-destination",
+		"the log has no client identity, and ztunnel cannot enforce rules on methods and paths":                     "no-identity-at-ztunnel",
+		"too many distinct paths": "too-many-paths",
+	} {
+		g := traffic.PolicyGenerator{SkippedByReason: map[string]int{reason: 2}}
+		if got := g.SkippedByCode(); got[code] != 2 {
+			t.Errorf("SkippedByCode for %q = %v, want %s: 2", reason, got, code)
+		}
+	}
+}

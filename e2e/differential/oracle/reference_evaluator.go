@@ -24,7 +24,7 @@ import (
 type EnvoyDeviation uint8
 
 // These are the deliberate differences between package authz and Envoy. The
-// package documentation of authz explains the reasons.
+// documentation of [authz.Clause] explains the reasons.
 const (
 	// DeviationRepeatedHeader applies to a header with several lines. To allow
 	// a request, every line must match. To deny it, one line or the joined list

@@ -96,8 +96,12 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 		rule.DefaultConfiguration.Level = severityNames[r.Severity].sarif
 		run.Tool.Driver.Rules = append(run.Tool.Driver.Rules, rule)
 	}
+	seen := map[string]int{}
 	for i := range findings {
 		f := &findings[i]
+		// One field can have several findings of a rule, so they are numbered.
+		place := fingerprint(f.RuleID, f.Object, f.FieldPath, repoRelativePath(f.Location.File))
+		seen[place]++
 		result := sarifResult{
 			RuleID:    f.RuleID,
 			RuleIndex: slices.IndexFunc(rules, func(r lint.RuleDefinition) bool { return r.ID == f.RuleID }),
@@ -105,8 +109,11 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 			Message: sarifText{
 				escapeSARIF(f.Object+": "+f.Message) + ".\n" + escapeSARIF(suggestedFixSentence(f)) + ".",
 			},
-			Locations:           make([]sarifLocation, 1),
-			PartialFingerprints: map[string]string{"finding/v1": findingFingerprint(f)},
+			Locations: make([]sarifLocation, 1),
+			PartialFingerprints: map[string]string{
+				"finding/v1": findingFingerprint(f),
+				"finding/v2": fmt.Sprintf("%s:%d", place, seen[place]),
+			},
 		}
 		at := &result.Locations[0].PhysicalLocation
 		at.ArtifactLocation.URI = (&url.URL{Path: repoRelativePath(f.Location.File)}).String()
@@ -147,11 +154,13 @@ func repoRelativePath(file string) string {
 }
 
 // findingFingerprint returns an identifier for f that does not depend on its
-// line number.
+// line number, but does depend on its message.
 func findingFingerprint(f *lint.Finding) string {
-	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{
-		f.RuleID, f.Object, f.FieldPath, f.Message, repoRelativePath(f.Location.File),
-	}, "\n"))))[:32]
+	return fingerprint(f.RuleID, f.Object, f.FieldPath, f.Message, repoRelativePath(f.Location.File))
+}
+
+func fingerprint(parts ...string) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(parts, "\n"))))[:32]
 }
 
 // writeGitHubAnnotations writes findings as GitHub workflow commands, which

@@ -158,3 +158,22 @@ func TestPreCommitHooks(t *testing.T) {
 		}
 	}
 }
+
+// TestSARIFFingerprintIgnoresMessage verifies that a finding keeps its
+// finding/v2 fingerprint when only its message changes.
+func TestSARIFFingerprintIgnoresMessage(t *testing.T) {
+	t.Chdir(t.TempDir())
+	fingerprints := func(policy string) map[string]string {
+		writeFile(t, "p.yaml", policy)
+		out, _ := runForStdout(t, "lint", "p.yaml", "-o", "sarif")
+		var log sarifLog
+		if err := json.Unmarshal([]byte(out), &log); err != nil {
+			t.Fatal(err)
+		}
+		return log.Runs[0].Results[0].PartialFingerprints
+	}
+	a, b := fingerprints(flawedPolicyYAML), fingerprints(strings.Replace(flawedPolicyYAML, "/dex/", "/sso/", 1))
+	if a["finding/v1"] == b["finding/v1"] || a["finding/v2"] == "" || a["finding/v2"] != b["finding/v2"] {
+		t.Errorf("fingerprints of two messages = %v and %v, want different v1 and equal v2", a, b)
+	}
+}

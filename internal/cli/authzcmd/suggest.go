@@ -88,7 +88,10 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			skipped := listUnevaluatedManifestFiles(s.Mesh)
 			if output == "json" {
-				out := map[string]any{"policies": policies, "leftOut": s.SkippedByReason, "unread": stats.UnparsedLines}
+				out := map[string]any{
+					"policies": policies, "leftOut": s.SkippedByReason, "leftOutByCode": s.SkippedByCode(),
+					"unread": stats.UnparsedLines,
+				}
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
