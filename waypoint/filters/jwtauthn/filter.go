@@ -64,7 +64,7 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // All filters that it creates share fetched keys and the cache of verified
 // tokens.
 func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
-	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.ExternalServiceOutages}
+	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.ExternalServiceOutages, log: o.WithDefaults().Log}
 	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.ConfiguredFilterName, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
 			return compileFilter(base, name, c, o.Stats, m)

@@ -69,7 +69,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 
 func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	for alg := range keyTypesByAlgorithm {
+	for alg := range algorithms {
 		keys, _ := json.Marshal(w.jwksJSON(t, alg))
 		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 		good := w.sign(t, alg, `{"iss":"me"}`)

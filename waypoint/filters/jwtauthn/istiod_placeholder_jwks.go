@@ -29,15 +29,17 @@ const (
 // describeIstiodFetchFailure returns "".
 func (s *keySet) describeIstiodFetchFailure() string {
 	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
-	if !isRSA {
+	if !isRSA || !isIstiodPlaceholder(k) {
 		return ""
 	}
-	modulus := k.N.Bytes()
-	switch server, old := strings.CutPrefix(string(modulus), istiodPlaceholderModulusPrefix); {
-	case old && server != "":
+	if server, old := strings.CutPrefix(string(k.N.Bytes()), istiodPlaceholderModulusPrefix); old && server != "" {
 		return "istiod could not fetch the JWKS from " + server
-	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == istiodPlaceholderModulusSHA256:
-		return "istiod could not fetch the JWKS"
 	}
-	return ""
+	return "istiod could not fetch the JWKS"
+}
+
+func isIstiodPlaceholder(k *rsa.PublicKey) bool {
+	modulus := k.N.Bytes()
+	return strings.HasPrefix(string(modulus), istiodPlaceholderModulusPrefix) ||
+		fmt.Sprintf("%x", sha256.Sum256(modulus)) == istiodPlaceholderModulusSHA256
 }

@@ -2,6 +2,7 @@ package jwtauthn
 
 import (
 	"encoding/base64"
+	"strings"
 	"testing"
 )
 
@@ -12,8 +13,8 @@ func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	for modulus, want := range map[string]string{
 		istiodPlaceholderModulusPrefix +
 			"https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
-		istiodPlaceholderModulusPrefix:  "istiod could not fetch the JWKS",
-		"the modulus of somebody's key": "",
+		istiodPlaceholderModulusPrefix:   "istiod could not fetch the JWKS",
+		strings.Repeat("a real key", 20): "",
 	} {
 		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` +
 			base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))

@@ -109,6 +109,8 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes [
 		} else if reason := p.localKeys.describeIstiodFetchFailure(); reason != "" {
 			notes = append(notes,
 				"local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
+		} else {
+			m.warnShortSecret(p.issuer, p.localKeys)
 		}
 	}
 	return p, notes, nil
@@ -174,6 +176,9 @@ func (p *provider) verifyToken(
 			c.jwksFailureReason = cmp.Or(set.describeIstiodFetchFailure(), c.jwksFailureReason)
 		}
 		return nil, s
+	}
+	if p.jwksFetcher != nil { // local keys are checked when they are compiled
+		c.filter.keyAndTokenCaches.warnShortSecret(p.issuer, set)
 	}
 	a = p.newVerifiedToken(t, set)
 	c.filter.keyAndTokenCaches.tokenCache.put(p.id, a)

@@ -1,6 +1,7 @@
 package jwtauthn
 
 import (
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,23 @@ type sharedJWTCaches struct {
 	providerIDCounter atomic.Uint64
 
 	fetchersByJWKSSource filter.WeakPointerMap[jwksSource, jwksFetcher]
+
+	log           *slog.Logger
+	warnedIssuers sync.Map // the issuers that warnShortSecret has logged
+}
+
+// warnShortSecret logs a warning, once per issuer, if keys has a short HMAC
+// secret. Envoy accepts such a secret, so the filter does too, but anyone who
+// holds a token can test guesses offline.
+func (m *sharedJWTCaches) warnShortSecret(issuer string, keys *keySet) {
+	length, required := keys.shortSecret()
+	if length == 0 {
+		return
+	}
+	if _, warned := m.warnedIssuers.LoadOrStore(issuer, true); !warned {
+		m.log.Warn("JWKS has a short HMAC secret, which may be guessed from a token; use a longer secret",
+			"issuer", issuer, "bytes", length, "recommended_bytes", required)
+	}
 }
 
 // fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.

@@ -17,7 +17,8 @@ const maxJSONDepth = 100
 type parsedToken struct {
 	registeredClaims
 	rawToken       string // as received
-	compactJWS     string // whole token, without signature padding
+	signedText     string // first two segments, as received
+	signature      []byte
 	encodedPayload string // second segment, as received
 	header, claims *structpb.Struct
 	alg, kid       string
@@ -51,7 +52,7 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	switch t.alg, ok = stringField(t.header, "alg"); {
 	case !ok || t.header.Fields["alg"] == nil:
 		return nil, statusBadAlg
-	case keyTypesByAlgorithm[t.alg].keyType == "":
+	case algorithms[t.alg].keyType == "":
 		return nil, statusUnknownAlg
 	}
 	if t.kid, ok = stringField(t.header, "kid"); !ok {
@@ -67,10 +68,10 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	if s := t.parseRegisteredClaims(); s != statusValid {
 		return nil, s
 	}
-	if _, ok = decodeTokenSegment(third); !ok {
+	if t.signature, ok = decodeTokenSegment(third); !ok {
 		return nil, statusBadSignatureBase64
 	}
-	t.compactJWS = first + "." + second + "." + strings.TrimRight(third, "=")
+	t.signedText = text[:len(first)+len(".")+len(second)]
 	return t, statusValid
 }
 
@@ -128,9 +129,7 @@ func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
 	return statusValid
 }
 
-// asciiWhitespace holds the characters that Envoy's base64 decoder skips. A
-// token that contains any of them always fails signature verification; see
-// [keySet.verifySignature].
+// asciiWhitespace holds the characters that Envoy's base64 decoder skips.
 const asciiWhitespace = " \t\r\n\v\f"
 
 // decodeTokenSegment decodes one base64url segment of a token, with or without

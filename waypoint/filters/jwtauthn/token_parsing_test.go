@@ -107,12 +107,13 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	for text, want := range map[string]verifyStatus{
-		i.sign(t, "HS256", `{}`):                  statusValid,
-		i.sign(t, "HS256", `{}`, "kid", "a"):      statusVerificationFailed,
-		i.sign(t, "HS256", `{}`, "jwk", "no key"): statusVerificationFailed,
+		i.sign(t, "HS256", `{}`):             statusValid,
+		i.sign(t, "HS256", `{}`, "kid", "a"): statusVerificationFailed,
 		signCompactJWS(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
-		// base64 decoding would skip the newline.
-		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed,
+		// As in Envoy, the signature may have whitespace, but the signed part
+		// may not gain any.
+		i.sign(t, "HS256", `{}`) + "\n": statusValid,
+		" " + i.sign(t, "HS256", `{}`):  statusVerificationFailed,
 	} {
 		token, _ := parseToken(text)
 		if got := set.verifySignature(token); got != want {
@@ -131,8 +132,8 @@ func TestUnusableKeyErrors(t *testing.T) {
 	}{
 		{"RS256", map[string]any{"alg": "RSA-OAEP"}, `algorithm "RSA-OAEP" does not match key type "RSA"`},
 		{"RS256", map[string]any{"alg": "HS256"}, `algorithm "HS256" does not match key type "RSA"`},
-		{"RS256", map[string]any{"n": nil}, "missing n/e values"},
-		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
+		{"RS256", map[string]any{"n": nil}, "n is missing"},
+		{"RS256", map[string]any{"e": "AA"}, "e is not a valid RSA exponent"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
 	} {
 		if _, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members)); err == nil ||

@@ -16,6 +16,9 @@ tokens:
   hs: {alg: HS256, claims: '{"iss":"me"}'}
   forged: {secret: true, claims: '{"iss":"me","sub":"root"}'}
   critical: {alg: RS256, claims: '{"iss":"me"}', header: {crit: x}}
+  null-sub: {alg: RS256, claims: '{"iss":"me","sub":null}'}
+  fraction: {alg: RS256, claims: '{"iss":"me","iat":1600000000.5,"exp":4102444800.5}'}
+  odd-header: {alg: RS256, claims: '{"iss":"me"}', header: {jwk: x, x5c: x}}
   twice: {alg: RS256, claims: '{"iss":"me","sub":"joe","sub":"root"}'}
   nested-99: {alg: RS256, claims: '{"iss":"me","x":[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]}'}
   nested-40: {alg: RS256, claims: '{"iss":"me","x":[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]]}'}
@@ -56,6 +59,14 @@ cases:
   - "GET / | authorization: Basic Bearer ${good}"
   - "GET / | authorization: Bearer   ${good} x"
   - "GET / | authorization: Bearer ${good}="
+  - "GET / | authorization: Bearer ${good}=="
+  - "GET / | authorization: Bearer  ${good}"
+  - "GET / | authorization: Bearer \"${good}\""
+  - "GET / | authorization: Bearer ${good},"
+  - "GET /?access_token=${good}%0A"
+  - "GET / | authorization: Bearer ${null-sub}"
+  - "GET / | authorization: Bearer ${fraction}"
+  - "GET / | authorization: Bearer ${odd-header}"
   - "GET / | authorization: Bearer"
   - "GET / | authorization: Bearer !"
   - "GET / | authorization: Basic eDp5"
