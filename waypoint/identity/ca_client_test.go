@@ -11,19 +11,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// certWithNegativeSerialNumber returns the PEM certificate root with its serial
-// number made negative. Some appliances issue such certificates, and
-// crypto/x509 cannot parse them.
-func certWithNegativeSerialNumber(t *testing.T, root []byte) []byte {
+// unparsableCert returns the PEM certificate root with a version number that
+// does not exist.
+func unparsableCert(t *testing.T, root []byte) []byte {
 	t.Helper()
 	block, _ := pem.Decode(root)
 	der := bytes.Clone(block.Bytes)
-	version3 := []byte{0xa0, 3, 2, 1, 2, 2} // version, then the tag of the serial number
+	version3 := []byte{0xa0, 3, 2, 1, 2}
 	i := bytes.Index(der, version3)
 	if i < 0 {
-		t.Fatal("no serial number in the certificate")
+		t.Fatal("no version in the certificate")
 	}
-	der[i+len(version3)+1] |= 0x80
+	der[i+len(version3)-1] = 9
 	return encodeCertPEM(der)
 }
 
@@ -32,7 +31,7 @@ func certWithNegativeSerialNumber(t *testing.T, root []byte) []byte {
 func TestUnparsableRootIsSkipped(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	odd := certWithNegativeSerialNumber(t, newTestCA(t, "odd", nil).pem)
+	odd := unparsableCert(t, newTestCA(t, "odd", nil).pem)
 	ca.withLock(func() { ca.extraRoots = odd })
 	var log logBuffer
 	cfg.Log = log.logger()
@@ -46,7 +45,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 		}
 	}
 	if text := log.String(); !strings.Contains(text, "skipping an invalid root") ||
-		!strings.Contains(text, "negative serial number") {
+		!strings.Contains(text, "invalid version") {
 		t.Errorf("the log does not name the root that is left out:\n%s", text)
 	}
 	if err := store.SetTrustAnchors(odd); err == nil {

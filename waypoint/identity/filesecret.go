@@ -101,8 +101,8 @@ func (s *SecretStore) loadFileSecret(e *currentSecretHolder, paths []string) err
 }
 
 // dropUnparsableCerts returns the PEM bundle data without the certificates that
-// crypto/x509 cannot parse. A few old roots in operating system bundles have
-// negative serial numbers, and one such root must not disable all others.
+// crypto/x509 cannot parse. An operating system's bundle may have a malformed
+// old root, and one such root must not disable all others.
 func dropUnparsableCerts(data []byte) []byte {
 	var out bytes.Buffer
 	for _, block := range decodePEMBlocks(data, "CERTIFICATE") {

@@ -66,7 +66,7 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
-	if got := dropUnparsableCerts(slices.Concat(other, certWithNegativeSerialNumber(t, ca.pem),
+	if got := dropUnparsableCerts(slices.Concat(other, unparsableCert(t, ca.pem),
 		ca.pem)); string(got) != string(ca.pem) {
 		t.Errorf("kept:\n%s", got)
 	}

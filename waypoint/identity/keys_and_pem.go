@@ -119,10 +119,10 @@ var errNoCertificates = errors.New("no PEM certificate in the data")
 // parseRoots parses the root certificates in a PEM trust bundle. Like OpenSSL,
 // it ignores blocks of other types.
 //
-// It omits a certificate that cannot be parsed, for example because of a
-// negative serial number or an unsupported key type. The second result
-// describes each omitted certificate. The bundle then trusts fewer peers, never
-// more. parseRoots returns an error if no certificate remains.
+// It omits a certificate that cannot be parsed, for example because of an
+// unsupported curve. The second result describes each omitted certificate. The
+// bundle then trusts fewer peers, never more. parseRoots returns an error if no
+// certificate remains.
 func parseRoots(data []byte) (certs []*x509.Certificate, skipped []string, err error) {
 	for i, block := range decodePEMBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
 		c, err := x509.ParseCertificate(block.Bytes)

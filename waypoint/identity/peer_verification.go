@@ -240,7 +240,7 @@ func (v *peerVerifier) findValidPath(
 		Roots: roots, Intermediates: newCertPool(chain[1:]), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
-		return nil, err
+		return nil, explainSHA1(chain, err)
 	}
 	// Cross-signed roots can produce several paths. One acceptable path is
 	// enough.

@@ -69,7 +69,11 @@ type currentSecretHolder struct {
 var errSecretNotReceived = errors.New("not received yet")
 
 // NewStore returns an empty Store. Call [Store.Close] to stop watching files.
+//
+// NewStore also makes the whole process accept certificates with a negative
+// serial number.
 func NewStore(o StoreOptions) *SecretStore {
+	allowNegativeSerials()
 	if o.Now == nil {
 		o.Now = time.Now
 	}

@@ -240,7 +240,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 func TestTrustBundlePEMParsing(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
-	odd := certWithNegativeSerialNumber(t, ca.pem)
+	odd := unparsableCert(t, ca.pem)
 	certs, skipped, err := parseRoots(slices.Concat(
 		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw),
 		block("X509 CERTIFICATE", ca.cert.Raw)))
@@ -248,7 +248,7 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 		t.Errorf("%d roots, left out %q, %v", len(certs), skipped, err)
 	}
 	_, _, err = parseRoots(odd)
-	wantError(t, err, "negative serial number")
+	wantError(t, err, "invalid version")
 	if lists, err := parseCRLs(slices.Concat(ca.pem, ca.issueCRL(t))); err != nil || len(lists) != 1 {
 		t.Errorf("a list after a certificate: %d, %v", len(lists), err)
 	}

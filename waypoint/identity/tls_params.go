@@ -33,9 +33,18 @@ var curvesByName = map[string]tls.CurveID{
 	"X25519MLKEM768": tls.X25519MLKEM768,
 }
 
+// defaultCipherSuites lists the suites that are used up to TLS 1.2 unless
+// cipher_suites is set. They are Envoy's defaults. Go's own would add suites
+// with CBC and SHA-1.
+var defaultCipherSuites = []uint16{
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+}
+
 // cipherSuitesByName maps OpenSSL cipher names to the suites that both Envoy
-// and Go support. It omits suites without forward secrecy, such as AES128-SHA,
-// which Go also disables.
+// and Go support. It includes every name that istiod accepts in tlsDefaults,
+// even the weak ones, because an operator lists those to reach an old server.
 var cipherSuitesByName = map[string]uint16{
 	"ECDHE-ECDSA-AES128-GCM-SHA256": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 	"ECDHE-RSA-AES128-GCM-SHA256":   tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -47,6 +56,13 @@ var cipherSuitesByName = map[string]uint16{
 	"ECDHE-RSA-AES128-SHA":          tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA,
 	"ECDHE-ECDSA-AES256-SHA":        tls.TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA,
 	"ECDHE-RSA-AES256-SHA":          tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA,
+	"ECDHE-ECDSA-AES128-SHA256":     tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256,
+	"ECDHE-RSA-AES128-SHA256":       tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256,
+	"AES128-GCM-SHA256":             tls.TLS_RSA_WITH_AES_128_GCM_SHA256,
+	"AES256-GCM-SHA384":             tls.TLS_RSA_WITH_AES_256_GCM_SHA384,
+	"AES128-SHA":                    tls.TLS_RSA_WITH_AES_128_CBC_SHA,
+	"AES256-SHA":                    tls.TLS_RSA_WITH_AES_256_CBC_SHA,
+	"DES-CBC3-SHA":                  tls.TLS_RSA_WITH_3DES_EDE_CBC_SHA,
 }
 
 var aesGCMSuites = []uint16{
@@ -61,7 +77,10 @@ const tlsParamsFieldPath = "common_tls_context.tls_params"
 // Envoy, the default minimum version is TLS 1.2, and the default maximum is TLS
 // 1.3 for servers and TLS 1.2 for clients.
 func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
-	out := tlsParams{minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12, curves: defaultCurves}
+	out := tlsParams{
+		minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12,
+		cipherSuites: defaultCipherSuites, curves: defaultCurves,
+	}
 	if server {
 		out.maxVersion = tls.VersionTLS13
 	}

@@ -3,6 +3,7 @@ package identity
 import (
 	"crypto/tls"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,14 +38,18 @@ func TestCompileTLSParams(t *testing.T) {
 		},
 		{`{"ecdh_curves":["P-384","X448"]}`, "1.2-1.3 [CurveP384] []", "1.2-1.2 [CurveP384] []"},
 		{`{"ecdh_curves":["X448"]}`, "ecdh_curves: none of", "ecdh_curves: none of"},
-		{`{"cipher_suites":["[ECDHE-RSA-AES128-GCM-SHA256|ECDHE-RSA-CHACHA20-POLY1305]","AES128-SHA"]}`,
+		{`{"cipher_suites":["[ECDHE-RSA-AES128-GCM-SHA256|ECDHE-RSA-CHACHA20-POLY1305]","PSK-AES128-CBC-SHA"]}`,
 			"1.2-1.3 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
 				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]",
 			"1.2-1.2 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
 				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]"},
-		{`{"cipher_suites":["AES128-SHA"]}`, "cipher_suites: none of", "cipher_suites: none of"},
 		{
-			`{"cipher_suites":["AES128-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
+			`{"cipher_suites":["AES128-SHA"]}`, "1.2-1.3 [X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
+			"1.2-1.2 [X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
+		},
+		{`{"cipher_suites":["PSK-AES128-CBC-SHA"]}`, "cipher_suites: none of", "cipher_suites: none of"},
+		{
+			`{"cipher_suites":["PSK-AES128-CBC-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
 			"1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []",
 		}, // the list applies only to TLS 1.2
 		{
@@ -64,6 +69,9 @@ func TestCompileTLSParams(t *testing.T) {
 			out, err := compileTLSParams(p, server)
 			got := fmt.Sprint(err)
 			if err == nil {
+				if slices.Equal(out.cipherSuites, defaultCipherSuites) {
+					out.cipherSuites = nil
+				}
 				suites := make([]string, len(out.cipherSuites))
 				for i, id := range out.cipherSuites {
 					suites[i] = tls.CipherSuiteName(id)
