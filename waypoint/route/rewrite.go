@@ -120,20 +120,22 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 }
 
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It
-// returns false if no rewrite applies.
+// returns false if no rewrite applies or, as in Envoy, if the result is empty.
 func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {
 	if path == "" || prefix == "" && re == nil {
 		return "", false
 	}
 	if re != nil {
 		whole := len(trimQuery(path))
-		return ensureLeadingSlash(re.replace(path[:whole]) + path[whole:]), true
-	}
-	matched, ok := match.matchedPrefixLen(path)
-	if !ok {
+		path = re.replace(path[:whole]) + path[whole:]
+	} else if matched, ok := match.matchedPrefixLen(path); ok {
+		path = prefix + path[matched:]
+	} else {
 		return "", false
 	}
-	return ensureLeadingSlash(prefix + path[matched:]), true
+	// A VirtualService cannot rewrite a prefix to "", so people use a space.
+	// Envoy sends it, and most servers skip it in the request line.
+	return ensureLeadingSlash(strings.TrimLeft(path, " ")), path != ""
 }
 
 // applyPathFormat returns a new request path, made by expanding the format
