@@ -1,6 +1,8 @@
 package waypoint
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/gowaypoint/gowaypoint/telemetry/accesslog"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
@@ -60,7 +62,12 @@ func (s *Server) compilerOptions() config.Options {
 			if err != nil {
 				return nil, nil, err
 			}
-			return out.tracing.Tracer(m.GetTracing(), id)
+			c := m.GetTracing()
+			if c != nil && c.GetProvider() == nil {
+				c = proto.CloneOf(c)
+				c.Provider = s.cfg.Collectors.Tracer
+			}
+			return out.tracing.Tracer(c, id)
 		},
 	}
 }

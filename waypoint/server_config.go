@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/telemetry/accesslog"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
@@ -61,6 +62,8 @@ type Config struct {
 	// (DYNAMIC_DNS) may resolve to. The pod's IP addresses from the node
 	// metadata are added to [cluster.DialPolicy.ForbiddenLocalAddrs].
 	DialPolicy cluster.DialPolicy
+	// Collectors holds the telemetry collectors that do not come from xDS.
+	Collectors bootstrap.Collectors
 
 	// LogDenialReasons appends the reason for a denial to each line of an
 	// access log file. By default, the lines have exactly the format that

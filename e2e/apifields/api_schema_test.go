@@ -37,6 +37,7 @@ func loadAPI() (apiSchema, kindToProtoMessageName) {
 	for kind, spec := range map[string]any{
 		"HTTPRoute": gateway.HTTPRouteSpec{}, "GRPCRoute": gateway.GRPCRouteSpec{},
 		"TCPRoute": gateway.TCPRouteSpec{}, "TLSRoute": gateway.TLSRouteSpec{},
+		"BackendTLSPolicy": gateway.BackendTLSPolicySpec{},
 	} {
 		r[kind] = a.addGatewayAPIType(reflect.TypeOf(spec))
 	}

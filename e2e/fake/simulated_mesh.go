@@ -18,6 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -128,7 +129,9 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 	if log != nil {
 		logs = append(logs, log)
 	}
+	collectors, _ := bootstrap.ReadCollectors(m.Istiod.meshConfig.GetDefaultConfig(), nil)
 	m.Waypoint, err = waypoint.New(waypoint.Config{
+		Collectors: collectors,
 		Extensions: testExtensions, Compressors: brotli.CompressorsByConfigType(),
 		Node: m.xdsNode(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
 		Listen: m.listenHBONE, Dialer: m, Resolver: resolver,

@@ -117,7 +117,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 		Network:         b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
 		MetricsRegistry: registry, LogDenialReasons: b.LogDenialReasons, DisableFailureLog: b.DisableFailureLog,
 		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
-		DialPolicy: dialPolicy(b),
+		DialPolicy: dialPolicy(b), Collectors: b.Collectors,
 		// A drain duration of zero in ProxyConfig means "close immediately",
 		// but a zero DrainTime would select the default.
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),

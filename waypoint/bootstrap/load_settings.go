@@ -65,6 +65,8 @@ type Bootstrap struct {
 	Ports Ports
 	Drain DrainConfig
 	Stats StatsConfig
+	// Collectors is the value for waypoint.Config.Collectors.
+	Collectors Collectors
 	// Concurrency is the value for GOMAXPROCS, or 0 to use all CPUs. It is
 	// taken from --concurrency, ProxyConfig or ISTIO_CPU_LIMIT. The last keeps
 	// a pod with two CPUs on a large machine from being throttled.
@@ -211,6 +213,9 @@ func Load(o Options) (*Bootstrap, error) {
 		return nil, err
 	}
 	b.Stats = b.readStatsConfig(rep)
+	var collectorReports []SettingReport
+	b.Collectors, collectorReports = ReadCollectors(b.ProxyConfig, env.vars)
+	*rep = append(*rep, collectorReports...)
 	if b.Node, err = b.newNode(env, o.Version); err != nil {
 		return nil, err
 	}

@@ -168,15 +168,10 @@ var proxyConfigFieldSupport = map[string]struct {
 	"gateway_topology": {
 		reason: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly",
 	},
-	"tracing": {
-		reason: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it " +
-			"as an extensionProvider and enable it with a Telemetry resource", warn: true,
-	},
-	"drain_duration": {},
-	"zipkin_address": {
-		reason: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource",
-		warn:   true,
-	},
+	"tracing":                  {}, // applied by istiod and ReadCollectors
+	"envoy_access_log_service": {},
+	"drain_duration":           {},
+	"zipkin_address":           {reason: "Istio does not use this field; set tracing.zipkin.address", warn: true},
 	"statsd_udp_address": {
 		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
 	},
@@ -185,10 +180,6 @@ var proxyConfigFieldSupport = map[string]struct {
 	},
 	"envoy_metrics_service": {
 		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
-	},
-	"envoy_access_log_service": {
-		reason: "not supported; declare the log service as an extensionProvider and enable it with a " +
-			"Telemetry resource", warn: true,
 	},
 	"custom_config_file": {
 		reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true,

@@ -23,12 +23,14 @@ type Options struct {
 	// requests wait for the first endpoints. If it is zero, they fail
 	// immediately.
 	ClusterWarmingTimeout time.Duration
+	// Static lists clusters that exist regardless of the configuration. A
+	// configured cluster of the same name takes precedence.
+	Static []*compiled.Cluster
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
 	// the current certificates and roots are used.
 	ClientTLS func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error)
-	// Dialer opens TCP connections. If it is nil, a net.Dialer with keep-alive
-	// is used.
+	// Dialer opens TCP connections. If it is nil, a net.Dialer is used.
 	Dialer interface {
 		DialContext(ctx context.Context, network, address string) (net.Conn, error)
 	}
@@ -48,7 +50,8 @@ type Options struct {
 // from any goroutine.
 type Manager struct {
 	opts          Options
-	hboneConnPool *HTTP2Pool // HBONE connections, keyed by computeConnPoolKey
+	hboneConnPool *HTTP2Pool          // HBONE connections, keyed by computeConnPoolKey
+	static        map[string]*Cluster // from Options.Static; not modified after NewManager
 
 	mu                       sync.Mutex
 	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
@@ -68,9 +71,7 @@ type Manager struct {
 // connections and goroutines.
 func NewManager(o Options) *Manager {
 	if o.Dialer == nil {
-		// 15 s is Go's default and suits Linux. HTTP/2 PINGs detect the tunnels
-		// of a dead pod sooner.
-		o.Dialer = &net.Dialer{KeepAlive: 15 * time.Second}
+		o.Dialer = &net.Dialer{KeepAlive: -1} // dialTCP sets the cluster's values
 	}
 	if o.Resolver == nil {
 		o.Resolver = NewResolver(nil)
@@ -83,14 +84,26 @@ func NewManager(o Options) *Manager {
 	m.livenessLog.manager = m
 	m.hboneConnPool = newPool(m)
 	m.clusters.Store(&map[string]*Cluster{})
+	m.static = map[string]*Cluster{}
+	for _, cfg := range o.Static {
+		c := m.newCluster(cfg.Name)
+		c.applyConfig(cfg)
+		m.static[cfg.Name] = c
+	}
 	go m.idleConnSweepLoop()
 	return m
 }
 
 // Get returns the cluster with the given name, or nil if there is none.
-func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] }
+func (m *Manager) Get(name string) *Cluster {
+	if c := (*m.clusters.Load())[name]; c != nil {
+		return c
+	}
+	return m.static[name]
+}
 
-// All returns the current clusters by name. The caller must not modify the map.
+// All returns the configured clusters by name, without the static ones. The
+// caller must not modify the map.
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
 // TunnelConnCount returns the number of pooled HBONE connections to endpoints.
@@ -179,6 +192,9 @@ func (m *Manager) Close() {
 	defer m.mu.Unlock()
 	m.cancel()
 	for _, c := range *m.clusters.Load() {
+		c.close()
+	}
+	for _, c := range m.static {
 		c.close()
 	}
 	m.googleGRPCClusters.close()

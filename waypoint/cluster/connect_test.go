@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -287,48 +286,6 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 					t.Errorf("%s to who is known to be silent: %v after %v", name, err, time.Since(start))
 				}
 			})
-	}
-}
-
-// TestDialSplitsTimeoutAmongAddresses verifies that an address that does not
-// respond leaves time to try the remaining addresses.
-func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
-	for _, c := range []struct {
-		addresses string
-		chosen    bool
-		want      string
-	}{
-		{"silent silent silent", false, "silent at 0s, silent at 3s, silent at 6s: context deadline exceeded"},
-		{"refuses silent good other", false, "refuses at 0s, silent at 0s, good at 3s: <nil>"},
-		{"192.0.2.1:80 192.0.2.9:80", true, "192.0.2.1:80 at 0s: connection refused"},
-		{"192.0.2.9:80 nonsense", true, ": 192.0.2.9 is an address of this node"},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			start := time.Now()
-			var seen []string
-			m := NewManager(Options{
-				DialPolicy: DialPolicy{ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
-				Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
-					seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
-					switch address {
-					case "good":
-						return &net.TCPConn{}, nil
-					case "silent":
-						<-ctx.Done()
-						return nil, ctx.Err()
-					}
-					return nil, errors.New("connection refused")
-				}),
-			})
-			defer m.Close()
-			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
-			defer cancel()
-			all := strings.Fields(c.addresses)
-			_, err := m.dialTCPAddress(ctx, &compiled.Hop{Dial: all[0], FallbackAddrs: all[1:], ClientChosen: c.chosen})
-			if got := fmt.Sprint(strings.Join(seen, ", "), ": ", err); !strings.HasPrefix(got, c.want) {
-				t.Errorf("%s, want %s", got, c.want)
-			}
-		})
 	}
 }
 

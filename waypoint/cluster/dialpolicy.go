@@ -1,14 +1,11 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
-	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 )
 
@@ -67,44 +64,4 @@ func isLocalInterfaceAddr(a netip.Addr) bool {
 		p, err := netip.ParsePrefix(i.String())
 		return err == nil && p.Addr().Unmap() == a
 	})
-}
-
-// dialTCPAddress opens a TCP connection to the address in the argument hop. If
-// hop has several addresses, it uses the first one that is reachable. Addresses
-// resolved from a client-chosen host name must be allowed by the [DialPolicy].
-func (m *Manager) dialTCPAddress(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
-	if !hop.ClientChosen && len(hop.FallbackAddrs) == 0 {
-		return m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
-	}
-	addresses := append([]string{hop.Dial}, hop.FallbackAddrs...)
-	for i, address := range addresses {
-		if hop.ClientChosen {
-			to, policyErr := netip.ParseAddrPort(address)
-			if policyErr == nil {
-				policyErr = m.opts.DialPolicy.checkAddr(to.Addr())
-			}
-			if policyErr != nil {
-				if err == nil {
-					err = policyErr
-				}
-				continue
-			}
-		}
-		if c, err = m.dialWithPerAddressTimeout(ctx, address, len(addresses)-i); err == nil || ctx.Err() != nil {
-			return c, err
-		}
-	}
-	return nil, err
-}
-
-// dialWithPerAddressTimeout dials address with a timeout of the time remaining
-// in ctx divided by remainingAddrs. remainingAddrs is the number of addresses
-// still to be tried, including this one.
-func (m *Manager) dialWithPerAddressTimeout(ctx context.Context, address string, remainingAddrs int) (net.Conn, error) {
-	if end, ok := ctx.Deadline(); ok && remainingAddrs > 1 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/time.Duration(remainingAddrs))
-		defer cancel()
-	}
-	return m.opts.Dialer.DialContext(ctx, "tcp", address)
 }

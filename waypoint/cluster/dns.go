@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -30,9 +31,6 @@ const dnsLookupTimeout = 11 * time.Second
 // A dnsRefresher keeps the endpoints of a DNS cluster up to date. Each name is
 // refreshed by a separate goroutine, so that a name that cannot be resolved
 // does not delay the others.
-//
-// All resolved addresses are used for both STRICT_DNS and LOGICAL_DNS. This
-// spreads the load, whereas Envoy's LOGICAL_DNS uses only the first address.
 type dnsRefresher struct {
 	cfg    *compiled.DNS
 	cancel context.CancelFunc
@@ -85,9 +83,11 @@ func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, first
 			return
 		}
 		switch {
+		case len(addrs) > 0 && r.cfg.Logical:
+			r.publishEndpoints(c, i, []*compiled.Endpoint{logicalEndpoint(n, addrs)})
 		case len(addrs) > 0:
 			r.publishEndpoints(c, i, endpointsForAddrs(n, addrs))
-		case !r.cfg.KeepLastAddresses && (err == nil || isNameNotFound(err)):
+		case !r.cfg.Logical && (err == nil || isNameNotFound(err)):
 			c.manager.opts.Logger.Warn("DNS name no longer resolves to any address", "cluster", c.Name, "name", n.Host)
 			r.publishEndpoints(c, i, nil)
 		default:
@@ -126,16 +126,20 @@ func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
 func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dnsRefresher == r &&
-		!slices.EqualFunc(r.endpointsByName[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
+	if c.dnsRefresher == r && !slices.EqualFunc(r.endpointsByName[i], eps, sameAddresses) {
 		r.endpointsByName[i] = eps
 		c.setEndpointsLocked(c.Config(), slices.Concat(r.endpointsByName...))
 	}
 }
 
-// waitForFirstDNSLookup waits, for at most the connect timeout, until a new DNS
-// cluster has resolved its names once. It reports whether it had to wait. This
-// keeps requests from failing just because the latest push added their cluster.
+func sameAddresses(a, b *compiled.Endpoint) bool {
+	return slices.Equal(allAddresses(&a.Hops[0]), allAddresses(&b.Hops[0]))
+}
+
+// waitForFirstDNSLookup waits until a new DNS cluster has resolved its names
+// once, and reports whether it had to wait. This keeps requests from failing
+// just because the latest push added their cluster. The wait is limited by the
+// connect timeout, but that of a DestinationRule may be too short for a lookup.
 func (c *Cluster) waitForFirstDNSLookup() bool {
 	c.mu.Lock()
 	r := c.dnsRefresher
@@ -150,13 +154,13 @@ func (c *Cluster) waitForFirstDNSLookup() bool {
 	}
 	select {
 	case <-r.initialResolutionDone:
-	case <-time.After(c.ConnectTimeout()):
+	case <-time.After(max(c.Config().ConnectTimeout, defaultConnectTimeout)):
 	}
 	return true
 }
 
-// lookupAddrs resolves host and returns the sorted addresses that family
-// selects, together with their TTL.
+// lookupAddrs resolves host and returns the addresses that family selects, in
+// the resolver's order and without duplicates, together with their TTL.
 func lookupAddrs(
 	ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration,
 ) ([]netip.Addr, time.Duration, error) {
@@ -173,30 +177,51 @@ func lookupAddrs(
 	if err != nil {
 		return nil, 0, err
 	}
-	for i := range addrs {
-		addrs[i] = addrs[i].Unmap()
-	}
-	slices.SortFunc(addrs, netip.Addr.Compare) // IPv4 sorts first
-	if six := slices.IndexFunc(addrs, netip.Addr.Is6); six > 0 {
-		switch family { // both families exist; keep the preferred
-		case clusterv3.Cluster_V4_PREFERRED:
-			addrs = addrs[:six]
-		case clusterv3.Cluster_AUTO: // Envoy's AUTO prefers IPv6
-			addrs = addrs[six:]
+	var all, four, six []netip.Addr
+	seen := make(map[netip.Addr]bool, len(addrs))
+	for _, a := range addrs {
+		a = a.Unmap()
+		if seen[a] {
+			continue
+		}
+		seen[a] = true
+		all = append(all, a)
+		if a.Is4() {
+			four = append(four, a)
+		} else {
+			six = append(six, a)
 		}
 	}
-	return slices.Compact(addrs), ttl, nil
+	switch {
+	case family == clusterv3.Cluster_V4_PREFERRED && len(four) > 0:
+		return four, ttl, nil
+	case family == clusterv3.Cluster_AUTO && len(six) > 0: // Envoy's AUTO prefers IPv6
+		return six, ttl, nil
+	}
+	return all, ttl, nil
 }
 
+// endpointsForAddrs returns one endpoint per address. It sorts addrs, so that a
+// DNS server that rotates them causes no update.
 func endpointsForAddrs(n *compiled.DNSName, addrs []netip.Addr) []*compiled.Endpoint {
+	slices.SortFunc(addrs, netip.Addr.Compare)
 	eps := make([]*compiled.Endpoint, 0, len(addrs))
-	for _, a := range addrs {
-		ep := n.Template
-		ep.Address = netip.AddrPortFrom(a, n.Port)
-		ep.DisplayName = ep.Address.String()
+	for i := range addrs {
+		ep := logicalEndpoint(n, addrs[i:i+1])
 		ep.Key = ep.DisplayName
-		ep.Hops = append([]compiled.Hop{{Dial: ep.DisplayName}}, n.Template.Hops...)
-		eps = append(eps, &ep)
+		eps = append(eps, ep)
 	}
 	return eps
+}
+
+// logicalEndpoint returns one endpoint that prefers the first of addrs and
+// falls back to the others. Its key does not depend on the addresses, so the
+// host keeps its state when they change.
+func logicalEndpoint(n *compiled.DNSName, addrs []netip.Addr) *compiled.Endpoint {
+	ep := n.Template
+	ep.Key = net.JoinHostPort(n.Host, strconv.Itoa(int(n.Port)))
+	ep.Address = netip.AddrPortFrom(addrs[0], n.Port)
+	ep.DisplayName = ep.Address.String()
+	ep.Hops = append([]compiled.Hop{dialHop(addrs, n.Port)}, n.Template.Hops...)
+	return &ep
 }

@@ -230,7 +230,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		t.Cleanup(m.Close)
 		cluster := func(name string, keeps bool) *compiled.Cluster {
 			return &compiled.Cluster{
-				Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepLastAddresses: keeps,
+				Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, Logical: keeps,
 					Names: []compiled.DNSName{
 						{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}},
 			}

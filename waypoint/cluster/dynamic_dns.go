@@ -222,15 +222,8 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 }
 
 func (n *dnsCache) newEndpointFromResolvedIPs(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
-	dial := compiled.Hop{ClientChosen: true}
-	for i, a := range addrs {
-		address := netip.AddrPortFrom(a, e.port).String()
-		if i == 0 {
-			dial.Dial = address
-		} else {
-			dial.FallbackAddrs = append(dial.FallbackAddrs, address)
-		}
-	}
+	dial := dialHop(addrs, e.port)
+	dial.ClientChosen = true
 	return &compiled.Endpoint{
 		Key: e.EndpointKey, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
 		Hostname: e.hostname,

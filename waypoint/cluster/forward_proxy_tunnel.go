@@ -16,8 +16,7 @@ import (
 
 // OpenForwardProxyTunnel is like [Host.Connect] for an endpoint that is a
 // forward proxy. It sends the CONNECT or POST request t and returns the tunnel
-// once the proxy has responded with a 2xx status. The cluster's connect timeout
-// limits the wait.
+// once the proxy has responded with a 2xx status.
 //
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
@@ -43,6 +42,14 @@ func (h *Host) OpenForwardProxyTunnel(
 	}
 }
 
+// minTunnelTimeout is the least time that a forward proxy gets to respond. The
+// proxy first resolves a name and connects to the destination, which a short
+// connect timeout does not allow for. The value is Istio's default connect
+// timeout.
+const minTunnelTimeout = 10 * time.Second
+
+func (h *Host) tunnelTimeout() time.Duration { return max(h.ConnectTimeout(), minTunnelTimeout) }
+
 // openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
 // request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
@@ -60,7 +67,7 @@ func (h *Host) openHTTP2Tunnel(
 		if err != nil {
 			return nil, err
 		}
-		limited, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
+		limited, cancel := context.WithTimeout(ctx, h.tunnelTimeout())
 		conn, err := hbone.Connect(limited, stream, t.Authority, nil, t.UsePost)
 		cancel()
 		if !errors.Is(err, h2.ErrGoAway) { // after a GOAWAY, nothing was sent
@@ -78,7 +85,7 @@ func (h *Host) openHTTP1Tunnel(
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
+	ctx, cancel := context.WithTimeout(ctx, h.tunnelTimeout())
 	defer cancel()
 	stream := h1.NewClientConn(conn, h1.Options{}).NewStream()
 	stop := context.AfterFunc(ctx, func() { stream.Reset(message.Cancel) })

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -14,9 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// maxStreamsPerConn is the maximum number of concurrent streams on a pooled
-// connection. Envoy and ztunnel use the same limit, and both advertise at least
-// this many.
+// maxStreamsPerConn is the number of concurrent streams at which the pool
+// prefers another connection. It is the limit of an HBONE connection, and
+// nearly all servers allow at least this many.
 const maxStreamsPerConn = 100
 
 // An HTTP2Pool shares HTTP/2 connections, grouped by key. A connection accepts
@@ -93,7 +94,7 @@ func (c *pooledHTTP2Conn) drainIfTooManyResets(active int) bool {
 		c.rstStreamLimiter.isOverLimit = true
 		// Shutdown removes the connection from the pool, whose lock is held
 		// here.
-		go c.Shutdown(drainGracePeriod)
+		go c.Shutdown(0)
 	}
 	return c.rstStreamLimiter.isOverLimit
 }
@@ -129,17 +130,29 @@ type poolConfig struct {
 	newConnTelemetry func(message.TransportConn) *telemetry.UpstreamConn
 }
 
-// streamLimit returns how many concurrent streams a connection may carry. The
-// cluster's max_concurrent_streams can lower the pool's own limit.
-func (c *poolConfig) streamLimit() int {
-	if n := c.http2.MaxConcurrentStreams; n > 0 && n < maxStreamsPerConn {
-		return int(n)
+// streamLimit returns how many concurrent streams a connection may carry: the
+// lower of limit and the cluster's max_concurrent_streams.
+func (c *poolConfig) streamLimit(limit int) int {
+	if n := int(c.http2.MaxConcurrentStreams); n > 0 {
+		return min(n, limit)
 	}
-	return maxStreamsPerConn
+	return limit
 }
 
 func newPool(m *Manager) *HTTP2Pool {
 	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*destinationConnGroup{}}
+}
+
+// openExtraStream is like tryOpenStream, but lets a connection carry as many
+// streams as the server and max_concurrent_streams allow. It is for callers
+// that may not dial because of max_connections.
+func (p *HTTP2Pool) openExtraStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g := p.connGroupsByPoolKey[key]; g != nil {
+		return g.tryOpenStreamLocked(math.MaxInt)
+	}
+	return nil, nil
 }
 
 // tryOpenStream opens a stream on one of the pool's existing connections with
@@ -149,15 +162,15 @@ func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamCo
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := p.connGroupsByPoolKey[key]; g != nil {
-		return g.tryOpenStreamLocked()
+		return g.tryOpenStreamLocked(maxStreamsPerConn)
 	}
 	return nil, nil
 }
 
-func (g *destinationConnGroup) tryOpenStreamLocked() (*h2.Stream, *telemetry.UpstreamConn) {
+func (g *destinationConnGroup) tryOpenStreamLocked(limit int) (*h2.Stream, *telemetry.UpstreamConn) {
 	for _, c := range g.pooledConns {
 		active := c.ActiveStreams()
-		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isResponseOverdue() ||
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit(limit) || c.pingState.isResponseOverdue() ||
 			c.drainIfTooManyResets(active) {
 			continue
 		}
@@ -188,13 +201,14 @@ func (p *HTTP2Pool) openStream(
 			g = &destinationConnGroup{}
 			p.connGroupsByPoolKey[key] = g
 		}
-		if s, link := g.tryOpenStreamLocked(); s != nil {
+		if s, link := g.tryOpenStreamLocked(maxStreamsPerConn); s != nil {
 			p.mu.Unlock()
 			return s, link, nil
 		}
 		// Wait instead of dialing if the pending connections have capacity for
 		// this caller and all earlier waiters.
-		if g.pendingDials*cfg.streamLimit() > len(g.callersWaitingForConn)+g.pendingDials && cfg.maxRequests != 1 {
+		capacity := g.pendingDials * cfg.streamLimit(maxStreamsPerConn)
+		if capacity > len(g.callersWaitingForConn)+g.pendingDials && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
 			g.callersWaitingForConn = append(g.callersWaitingForConn, ready)
 			p.mu.Unlock()
@@ -223,7 +237,7 @@ func (p *HTTP2Pool) openStream(
 				// already ended, nothing would remove it again.
 				g.pooledConns = append(g.pooledConns, c)
 				if p.connGroupsByPoolKey[key] != g { // drained because dial settings changed
-					go c.Shutdown(drainGracePeriod)
+					go c.Shutdown(0)
 				}
 			}
 		}
@@ -316,7 +330,8 @@ func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup
 }
 
 // drain removes all connections from the pool and shuts them down gracefully,
-// so that their open streams can finish.
+// so that their open streams can finish. As in Envoy, that has no time limit,
+// because a gRPC stream may run for days.
 func (p *HTTP2Pool) drain() {
 	p.mu.Lock()
 	groups := p.connGroupsByPoolKey
@@ -324,16 +339,10 @@ func (p *HTTP2Pool) drain() {
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.pooledConns {
-			go c.Shutdown(drainGracePeriod)
+			go c.Shutdown(0)
 		}
 	}
 }
-
-// drainGracePeriod is how long open streams may continue after an upstream
-// connection starts draining. The value equals the default idle timeout of one
-// hour. A stream that is still open after that time is assumed to be an
-// abandoned tunnel.
-const drainGracePeriod = time.Hour
 
 // close closes all connections immediately and prevents new ones.
 func (p *HTTP2Pool) close() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -246,4 +247,47 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestMaxConnectionsDoesNotLimitStreams verifies that, as in Envoy, a single
+// allowed connection carries as many streams as the server and the cluster
+// allow.
+func TestMaxConnectionsDoesNotLimitStreams(t *testing.T) {
+	for configured, want := range map[uint32]int{0: 1000, 150: 150, 10: 10} {
+		runWithFakeKubernetesNode(t, compiled.Cluster{
+			Protocol: compiled.UpstreamHTTP2, HTTP2: compiled.HTTP2Settings{MaxConcurrentStreams: configured},
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+		}, func(f *fakeKubernetesNode, h *Host) {
+			sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil), "/") // receives the server's limit
+			synctest.Wait()
+			got := 0
+			for ; got <= want; got++ {
+				l, err := h.AcquireStream(context.Background(), message.HTTP2, nil)
+				if err != nil {
+					break
+				}
+				defer l.releaseUnused()
+			}
+			if got != want {
+				f.t.Errorf("max_concurrent_streams %d: opened %d streams, want %d", configured, got, want)
+			}
+		})
+	}
+}
+
+// TestStreamOutlivesItsEndpoint verifies that an open stream has no time limit
+// after its endpoint is removed, for example by a change in DNS.
+func TestStreamOutlivesItsEndpoint(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
+		func(f *fakeKubernetesNode, h *Host) {
+			l := f.acquireUpstreamStream(h, nil)
+			defer l.releaseUnused()
+			h.close()
+			time.Sleep(24 * time.Hour)
+			select {
+			case <-l.Stream.(*h2.Stream).Conn().Done():
+				f.t.Error("the connection closed while it had a stream, want it to stay open")
+			default:
+			}
+		})
 }

@@ -18,10 +18,10 @@ type OutlierDetectionResult uint8
 // endpoint. The others describe connection events that the proxy observed,
 // which Envoy calls local origin events.
 const (
-	// OutcomeSucceeded is a response with a status below 500.
+	// OutcomeSucceeded is a response with a status other than 5xx.
 	OutcomeSucceeded OutlierDetectionResult = iota
-	// OutcomeServerError is a response with a status of 500 or above that is
-	// not an OutcomeGatewayError.
+	// OutcomeServerError is a response with a 5xx status that is not an
+	// OutcomeGatewayError.
 	OutcomeServerError
 	// OutcomeGatewayError is a response with the status 502, 503 or 504.
 	OutcomeGatewayError
@@ -44,7 +44,7 @@ func OutcomeForStatus(status int) OutlierDetectionResult {
 	switch {
 	case status == 502, status == 503, status == 504:
 		return OutcomeGatewayError
-	case status >= 500:
+	case status >= 500 && status < 600:
 		return OutcomeServerError
 	}
 	return OutcomeSucceeded

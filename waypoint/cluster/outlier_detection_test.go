@@ -141,7 +141,7 @@ func TestOnlyConfiguredStatusesCountAsErrors(t *testing.T) {
 
 func TestOutlierOutcomeForStatus(t *testing.T) {
 	for status, want := range map[int]OutlierDetectionResult{200: OutcomeSucceeded, 404: OutcomeSucceeded,
-		499: OutcomeSucceeded, 500: OutcomeServerError,
+		499: OutcomeSucceeded, 600: OutcomeSucceeded, 500: OutcomeServerError,
 		501: OutcomeServerError,
 		502: OutcomeGatewayError, 503: OutcomeGatewayError, 504: OutcomeGatewayError, 599: OutcomeServerError} {
 		if got := OutcomeForStatus(status); got != want {

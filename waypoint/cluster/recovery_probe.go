@@ -134,7 +134,7 @@ func (h *Host) probeConnect() bool {
 }
 
 func (h *Host) dialToCheckRecovery() bool {
-	ctx, cancel := context.WithTimeout(h.cluster.manager.ctx, h.cluster.ConnectTimeout())
+	ctx, cancel := context.WithTimeout(h.cluster.manager.ctx, h.ConnectTimeout())
 	defer cancel()
 	h.liveness.recoveryProbe.cancel.Store(&cancel)
 	full := !h.reserveConnection()

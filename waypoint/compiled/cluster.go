@@ -1,6 +1,7 @@
 package compiled
 
 import (
+	"net"
 	"net/netip"
 	"time"
 
@@ -38,7 +39,11 @@ type Cluster struct {
 	// clients request.
 	DynamicDNS *DynamicDNS
 
-	ConnectTimeout  time.Duration // Envoy's default is 5 s
+	ConnectTimeout time.Duration // Envoy's default is 5 s
+	// TCPKeepalive applies to the TCP connections that the cluster opens itself,
+	// and not to the shared connections that carry its tunnels. If it is nil,
+	// the proxy's default applies.
+	TCPKeepalive    *net.KeepAliveConfig
 	LB              LBConfig
 	CircuitBreakers CircuitBreakers
 	Outlier         *OutlierDetection
@@ -167,7 +172,7 @@ const (
 type Hop struct {
 	Dial string // TCP address as "ip:port"
 	// FallbackAddrs are further addresses of the same endpoint. They are tried
-	// in order if Dial cannot be reached.
+	// in order if connecting to Dial fails or is slow.
 	FallbackAddrs []string
 	// ClientChosen is true if a client selected the endpoint by host name.
 	// Addresses that only this proxy can reach are not dialed for such an
@@ -176,10 +181,12 @@ type Hop struct {
 	TLS           *ClientTLS
 	Connect       *ConnectRequest
 	ProxyProtocol ProxyProtocol
-	// HTTP2 and IdleTimeout are the settings of the cluster that owns the hop's
+	// The next four fields are the settings of the cluster that owns the hop's
 	// connection. They apply only to a Connect hop.
-	HTTP2       HTTP2Settings
-	IdleTimeout time.Duration
+	HTTP2          HTTP2Settings
+	IdleTimeout    time.Duration
+	ConnectTimeout time.Duration
+	TCPKeepalive   *net.KeepAliveConfig
 	// MaxRequests limits the tunnels per connection of a Connect hop. Zero
 	// means no limit. Double HBONE uses 1, which gives each tunnel a dedicated
 	// connection.
@@ -230,9 +237,10 @@ type DNS struct {
 	// RespectTTL makes a DNS result valid for its TTL, if it has one, instead
 	// of RefreshRate.
 	RespectTTL bool
-	// KeepLastAddresses keeps the last addresses of a name that no longer
-	// resolves, as Envoy's LOGICAL_DNS does.
-	KeepLastAddresses bool
+	// Logical is true for LOGICAL_DNS. A name is then one endpoint with several
+	// addresses, and it keeps them when it no longer resolves. Otherwise, each
+	// address is an endpoint.
+	Logical bool
 }
 
 // DynamicDNS specifies how a host name that a client requests becomes an
@@ -372,7 +380,7 @@ type OutlierDetection struct {
 	// then also limits how many endpoints are avoided for being unresponsive.
 	LimitsUnresponsive bool
 	// ErrorStatuses lists the response statuses that count as errors. If it is
-	// nil, all statuses from 500 up count.
+	// nil, all 5xx statuses count.
 	ErrorStatuses []int
 	// FailurePercentage is nil unless ejection by failure percentage is
 	// enabled.

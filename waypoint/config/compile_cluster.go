@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -179,6 +180,7 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 	out := &b.clusterTemplate
 	errs := []error{b.setType(d, c)}
 	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultClusterConnectTimeout)
+	out.TCPKeepalive = compileTCPKeepalive(c.GetUpstreamConnectionOptions().GetTcpKeepalive())
 
 	out.LB, b.reportNotes = d.compileLBConfig(c)
 	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
@@ -230,6 +232,13 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 	return b
 }
 
+func compileTCPKeepalive(k *corev3.TcpKeepalive) *net.KeepAliveConfig {
+	if k == nil {
+		return nil
+	}
+	return xdsvalue.TCPKeepalive(k.GetKeepaliveTime(), k.GetKeepaliveInterval(), k.GetKeepaliveProbes())
+}
+
 // cloneWithNameAndEndpoints returns a copy of b with the name, metadata and
 // endpoint source of the cluster c filled in. The receiver b holds only the
 // settings that many clusters have in common. See [protoFieldsUniqueToCluster]
@@ -266,11 +275,11 @@ func (b *compiledClusterSettings) setType(d *protoAnyDecoder, c *clusterv3.Clust
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
 		b.clusterTemplate.DNS = &compiled.DNS{
 			// Envoy's default.
-			RefreshRate:       xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
-			Jitter:            c.GetDnsJitter().AsDuration(),
-			RespectTTL:        c.GetRespectDnsTtl(),
-			KeepLastAddresses: c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
-			Family:            c.GetDnsLookupFamily(),
+			RefreshRate: xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
+			Jitter:      c.GetDnsJitter().AsDuration(),
+			RespectTTL:  c.GetRespectDnsTtl(),
+			Logical:     c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
+			Family:      c.GetDnsLookupFamily(),
 		}
 	default:
 		return fmt.Errorf("type %v is not supported", c.GetType())

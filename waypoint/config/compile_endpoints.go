@@ -170,7 +170,7 @@ func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.
 	}
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_SocketAddress:
-		return l.addSocketEndpoint(ep, a.SocketAddress, t)
+		return l.addSocketEndpoint(ep, lb.GetEndpoint(), t)
 	case *corev3.Address_EnvoyInternalAddress:
 		return l.addInternalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
 	}
@@ -178,14 +178,19 @@ func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.
 		lb.GetEndpoint().GetAddress())
 }
 
-func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.SocketAddress, t *transportSocket) error {
+func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, e *endpointv3.Endpoint, t *transportSocket) error {
 	c := l.cluster
+	a := e.GetAddress().GetSocketAddress()
 	if err := checkSocketAddress(a, c.DNS != nil); err != nil {
 		return err
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
 		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.tlsAndProxyProtocolLayers...)
+		if ep.Hops[0].FallbackAddrs, err = additionalAddresses(e); err != nil {
+			ep.Hops = nil
+			return err
+		}
 		c.Endpoints = append(c.Endpoints, ep)
 		return nil
 	}
@@ -194,6 +199,20 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 	c.DNS.Names = append(c.DNS.Names,
 		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
+}
+
+// additionalAddresses returns the further addresses of e, such as the second
+// address of a dual-stack pod, as "ip:port".
+func additionalAddresses(e *endpointv3.Endpoint) ([]string, error) {
+	var out []string
+	for i, extra := range e.GetAdditionalAddresses() {
+		a := extra.GetAddress().GetSocketAddress()
+		if err := checkSocketAddress(a, false); err != nil {
+			return nil, fmt.Errorf("additional_addresses[%d]: %w", i, err)
+		}
+		out = append(out, socketHostPort(a))
+	}
+	return out, nil
 }
 
 func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {

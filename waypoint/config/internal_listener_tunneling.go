@@ -148,6 +148,7 @@ func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo)
 	to := &p.upstreamCluster.clusterSettings.clusterTemplate
 	return append(hops, compiled.Hop{
 		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
+		ConnectTimeout: to.ConnectTimeout, TCPKeepalive: to.TCPKeepalive,
 	}), nil
 }
 

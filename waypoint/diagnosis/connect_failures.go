@@ -20,8 +20,9 @@ func (c *FailedRequestInfo) diagnoseConnectFailure(f *failures.Failure) {
 	}
 	f.Said = failures.Clean(connectErr.Err.Error())
 	if connectErr.TimedOut {
-		if f.Said = ""; c.Cluster != nil {
-			f.Limit = c.Cluster.ConnectTimeout()
+		f.Said = ""
+		if c.Host != nil {
+			f.Limit = c.Host.ConnectTimeout()
 		}
 	}
 	throughTunnel, withTLS := c.endpointUsesTunnelAndTLS()

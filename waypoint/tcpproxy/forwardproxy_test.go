@@ -28,7 +28,7 @@ func TestClientDataWaitsForForwardProxyTunnel(t *testing.T) {
 		},
 		"it does not respond": func(m *testMesh) {
 			time.Sleep(time.Minute)
-			m.checkTranscriptsAndAccessLog(resetTranscriptText, connect+"<CANCEL>", "after 5s UF,URX, endpoint_unreachable")
+			m.checkTranscriptsAndAccessLog(resetTranscriptText, connect+"<CANCEL>", "after 10s UF,URX, endpoint_unreachable")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
