@@ -34,6 +34,12 @@ func parseResponse(b []byte, buf *connBuffer, h *message.Head, l *Options, q req
 	if c.hostCount > 0 {
 		h.Fields.AppendByID(header.Host, c.host) // meaningless but harmless in a response
 	}
+	if q.isCONNECT && status >= 200 && status < 300 {
+		// A client must ignore the framing headers here (RFC 9110, 9.3.6).
+		h.Fields.Del(header.ContentLength)
+		fr.bodyKind = upgradedConnectionBody
+		return fr, nil
+	}
 	if fr.bodyKind, fr.contentLength, err = c.bodyFraming(version); err != nil {
 		return fr, err
 	}
@@ -94,13 +100,6 @@ func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q r
 		}
 		h.Upgrade = c.upgrade
 		h.Fields.Del(header.ContentLength)
-		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
-	case q.isCONNECT && s >= 200 && s < 300:
-		if fr.bodyKind == chunkedBody {
-			return newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
-				"Transfer-Encoding is not allowed in a response to CONNECT")
-		}
-		h.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
 		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
 	case s < 200 || s == 204:
 		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
