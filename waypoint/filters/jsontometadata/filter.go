@@ -4,7 +4,13 @@
 //
 // The filter buffers the whole body, up to the request's buffer limit (1 MiB by
 // default), and looks up the properties that its rules select. After it has
-// applied request rules, the request is routed again.
+// applied request rules, the request is routed again. As in Envoy, a larger
+// request gets 413 and a larger response 500, so that padding cannot hide a
+// property from a policy.
+//
+// Envoy treats some JSON as invalid that many applications accept, such as a
+// string with invalid UTF-8. For such a body, the filter applies a rule's
+// on_error if it has one, and otherwise looks up the property.
 //
 // The filter is configured by
 // envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata, and all
@@ -20,15 +26,15 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
+	"strings"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -130,22 +136,22 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if f.requestRules == nil {
 		return filter.Continue
 	}
-	if f.requestRules.applyToBody(x, x.Request) != nil {
-		return filter.Abandon
+	action := f.requestRules.applyToBody(x, x.Request)
+	if action == filter.Continue {
+		x.ClearRoute()
 	}
-	x.ClearRoute()
-	return filter.Continue
+	return action
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if f.responseRules != nil {
-		_ = f.responseRules.applyToBody(x, x.Response) // the exchange handles a failed body read
+		f.responseRules.applyToBody(x, x.Response)
 	}
 }
 
 // applyToBody evaluates the rules against the body of the message with headers
-// h. It returns an error only if the body cannot be read.
-func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
+// h. Any action other than Continue means that the request has failed.
+func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) filter.FilterChainAction {
 	w := pendingMetadataWrites{dynamicMetadata: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
@@ -153,32 +159,41 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.contentTypeMismatches.Inc()
 		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
-		return nil
+		return filter.Continue
 	}
-	var body []byte
-	complete := true
-	if x.HasBody() {
-		var err error
-		if body, complete, err = x.ReadBody(x.BodyLimit()); err != nil {
-			return err
-		}
+	body, action := callout.ReadWholeBody(x, "json_to_metadata")
+	if action != filter.Continue {
+		return action
 	}
-	root := &structpb.Value{}
-	switch {
-	case len(body) == 0:
+	if len(body) == 0 {
 		s.noBodyCount.Inc()
 		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryIfMissing })
-	case !complete || protojson.Unmarshal(body, root) != nil:
-		s.invalidJSONCount.Inc()
-		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
-	default:
+		return filter.Continue
+	}
+	scan := scanner{rest: trimDocument(body)}
+	root := scan.value()
+	valid := root != nil && len(scan.rest) == 0
+	if valid && !scan.irregular {
 		s.successCount.Inc()
-		for i := range s.rules {
-			w.applyRule(&s.rules[i], root)
+	} else {
+		s.invalidJSONCount.Inc()
+	}
+	for i := range s.rules {
+		if r := &s.rules[i]; !valid || scan.irregular && r.entryOnError != nil {
+			w.queueWrite(r.entryOnError, nil)
+		} else {
+			w.applyRule(r, root)
 		}
 	}
-	return nil
+	if w.stringBytes > maxUnreservedBytes && !x.TryReserveMemory(w.stringBytes) {
+		return x.SendLocalReply(callout.NoMemoryReply("not enough memory for the values that json_to_metadata extracted"))
+	}
+	return filter.Continue
 }
+
+// maxUnreservedBytes is the size of the extracted strings above which they count
+// against the memory budget. Envoy extracts no string that is longer.
+const maxUnreservedBytes = 8 << 10
 
 // A pendingMetadataWrites collects the dynamic metadata entries extracted from
 // one JSON body, and writes them together at the end. Because of the delay,
@@ -187,6 +202,7 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) error {
 type pendingMetadataWrites struct {
 	dynamicMetadata *filter.DynamicMetadata
 	pendingWrites   []metadataWrite
+	stringBytes     int // total size of the string values
 }
 
 type metadataWrite struct {
@@ -208,44 +224,45 @@ func (w *pendingMetadataWrites) queueWriteForEachRule(
 	}
 }
 
-// applyRule evaluates the json_to_metadata rule r against the parsed JSON body.
-// It queues the rule's on_present entry if the selected property is a string,
-// number or boolean. Otherwise it queues the on_missing entry. As in Envoy, an
-// on_present entry with a fixed value requires only that the property's parent
-// object exists.
-func (w *pendingMetadataWrites) applyRule(r *rule, in *structpb.Value) {
+// applyRule evaluates the rule r against valid JSON text. It queues the rule's
+// on_present entry if the selected property is a string, number or boolean that
+// can be converted to the entry's type. Otherwise it queues the on_missing
+// entry. As in Envoy, an on_present entry with a fixed value requires only that
+// the property's parent object exists.
+func (w *pendingMetadataWrites) applyRule(r *rule, in []byte) {
 	last := len(r.jsonPath) - 1
 	if isScalar(in) {
 		w.queueWrite(r.entryIfMissing, nil)
 		return
 	}
 	for _, key := range r.jsonPath[:last] {
-		if in = in.GetStructValue().GetFields()[key]; in.GetStructValue() == nil {
+		in = property(in, key)
+		if in == nil || in[0] != '{' {
 			w.queueWrite(r.entryIfMissing, nil)
 			return
 		}
 	}
-	jsonValue := in.GetStructValue().GetFields()[r.jsonPath[last]]
-	if !isScalar(jsonValue) && r.entryIfPresent.GetValue() == nil {
+	if r.entryIfPresent.GetValue() != nil {
+		w.queueWrite(r.entryIfPresent, nil)
+		return
+	}
+	value := convert(r.entryIfPresent.GetType(), property(in, r.jsonPath[last]))
+	if value == nil {
 		w.queueWrite(r.entryIfMissing, nil)
 		return
 	}
-	w.queueWrite(r.entryIfPresent, jsonValue)
+	w.queueWrite(r.entryIfPresent, value)
 }
 
-func isScalar(v *structpb.Value) bool {
-	switch v.GetKind().(type) {
-	case *structpb.Value_StringValue, *structpb.Value_NumberValue, *structpb.Value_BoolValue:
-		return true
-	}
-	return false
+// isScalar reports whether the JSON text is a string, number or boolean.
+func isScalar(text []byte) bool {
+	return len(text) > 0 && text[0] != '{' && text[0] != '[' && text[0] != 'n'
 }
 
-// queueWrite adds one dynamic metadata entry to the batch. The argument e is a
-// rule's on_present, on_missing or similar setting, and names the metadata key.
-// If e has a fixed value, that value is used. Otherwise jsonValue is converted
-// to the type that e specifies. If e is nil, queueWrite does nothing.
-func (w *pendingMetadataWrites) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, jsonValue *structpb.Value) {
+// queueWrite adds one dynamic metadata entry to the batch. e is a rule's
+// on_present, on_missing or on_error, and names the metadata key. A fixed value
+// in e replaces the given one. If e is nil, queueWrite does nothing.
+func (w *pendingMetadataWrites) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair, value *structpb.Value) {
 	if e == nil {
 		return
 	}
@@ -253,43 +270,45 @@ func (w *pendingMetadataWrites) queueWrite(e *jsonv3.JsonToMetadata_KeyValuePair
 	if e.GetPreserveExistingMetadataValue() && w.dynamicMetadata.Get(in, e.GetKey()) != nil {
 		return
 	}
-	if v := e.GetValue(); v != nil {
-		jsonValue = v
-	} else {
-		jsonValue = convertToMetadataType(e.GetType(), jsonValue)
-	}
-	if jsonValue != nil {
-		w.pendingWrites = append(w.pendingWrites, metadataWrite{in, e.GetKey(), jsonValue})
-	}
+	w.stringBytes += len(value.GetStringValue())
+	w.pendingWrites = append(w.pendingWrites, metadataWrite{in, e.GetKey(), cmp.Or(e.GetValue(), value)})
 }
 
-// convertToMetadataType converts v to type t, formatting strings as Envoy does.
-// It returns nil if v cannot be converted.
-func convertToMetadataType(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
-	switch k := v.GetKind().(type) {
-	case *structpb.Value_StringValue:
-		if t != jsonv3.JsonToMetadata_NUMBER {
-			return v
-		}
-		if n, err := strconv.ParseFloat(k.StringValue, 64); err == nil {
-			return structpb.NewNumberValue(n)
-		}
+// convert converts JSON text to type t, formatting strings as Envoy does. It
+// returns nil if the text is not a scalar or cannot be converted.
+func convert(t jsonv3.JsonToMetadata_ValueType, text []byte) *structpb.Value {
+	if !isScalar(text) {
 		return nil
-	case *structpb.Value_BoolValue:
-		n := 0.0
-		if k.BoolValue {
-			n = 1
-		}
-		if t != jsonv3.JsonToMetadata_PROTOBUF_VALUE {
-			return convertToMetadataType(t, structpb.NewNumberValue(n))
-		}
-	case *structpb.Value_NumberValue:
-		if t == jsonv3.JsonToMetadata_STRING && k.NumberValue == math.Trunc(k.NumberValue) {
-			return structpb.NewStringValue(strconv.FormatFloat(k.NumberValue, 'f', -1, 64))
-		}
-		if t == jsonv3.JsonToMetadata_STRING {
-			return structpb.NewStringValue(strconv.FormatFloat(k.NumberValue, 'f', 6, 64))
-		}
 	}
-	return v
+	var number string
+	switch text[0] {
+	case '"':
+		s := unquote(text)
+		if t != jsonv3.JsonToMetadata_NUMBER {
+			return structpb.NewStringValue(s)
+		}
+		number = strings.TrimSpace(s)
+	case 't', 'f':
+		if t == jsonv3.JsonToMetadata_PROTOBUF_VALUE {
+			return structpb.NewBoolValue(text[0] == 't')
+		}
+		number = "0"
+		if text[0] == 't' {
+			number = "1"
+		}
+	default:
+		number = string(text)
+	}
+	// A float64 would round a large identifier.
+	if i, err := strconv.ParseInt(number, 10, 64); err == nil && t == jsonv3.JsonToMetadata_STRING {
+		return structpb.NewStringValue(strconv.FormatInt(i, 10))
+	}
+	f, err := strconv.ParseFloat(number, 64)
+	switch {
+	case err != nil && !errors.Is(err, strconv.ErrRange):
+		return nil
+	case t == jsonv3.JsonToMetadata_STRING:
+		return structpb.NewStringValue(strconv.FormatFloat(f, 'f', 6, 64))
+	}
+	return structpb.NewNumberValue(f)
 }

@@ -235,3 +235,7 @@
   - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"a\":{},\"num\":[1]}
   - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"num\":{\"a\":1}}
   - x-key=one origin=http://a content-type=application/json POST /?echo=1 7
+  - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"a\":{\"b\":\"c\"},\"a\":{\"b\":\"d\",\"b\":\"e\"},\"num\":1,\"num\":2}
+  - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"a\":{\"b\":\"c\"},\"a\":1,\"num\":1.0}
+  - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"a\":{\"b\":\"c\"},\"num\":\"1e3\"}
+  - x-key=one origin=http://a content-type=application/json POST /?echo=1 {\"a\":{\"b\":\"c\"}}x
