@@ -40,6 +40,8 @@ type FakeCallbacks struct {
 	// TryReserveMemory.
 	MemoryBudgetExhausted bool
 	ReservedMemoryBytes   int
+	// MemoryBudget is the budget of NewReservation. It may be nil.
+	MemoryBudget filter.MemoryBudget
 
 	// ClientAborted simulates a client that disconnected before the filter
 	// began to wait.
@@ -132,9 +134,15 @@ func (l *FakeCallbacks) TryReserveMemory(n int) bool {
 
 // NewReservation returns a memory reservation for a filter's buffer. If
 // l.MemoryBudgetExhausted is set, the reservation behaves as if the proxy were
-// out of memory. Otherwise it has no limit.
+// out of memory. Otherwise it uses l.MemoryBudget, or has no limit.
 func (l *FakeCallbacks) NewReservation() *filter.MemoryReservation {
-	return filter.NewMemoryReservation(fakeBudget{exhausted: l.MemoryBudgetExhausted})
+	budget := l.MemoryBudget
+	if budget == nil || l.MemoryBudgetExhausted {
+		budget = fakeBudget{exhausted: l.MemoryBudgetExhausted}
+	}
+	r := filter.NewMemoryReservation(budget)
+	l.OnEnd(r.Close)
+	return r
 }
 
 type fakeBudget struct{ exhausted bool }

@@ -30,7 +30,8 @@ type CompressionLibrary struct {
 
 // A DecoderOpener returns a reader that decompresses the non-empty input r. It
 // first calls the function reserve with the number of bytes of memory that the
-// reader needs, and returns that function's error, if any.
+// reader needs, and returns that function's error, if any. The reader may call
+// reserve again with the difference, which can be negative.
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // CompiledLibraryConfig is the compiled configuration of a

@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"github.com/klauspost/compress/gzip"
-	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
@@ -26,10 +25,6 @@ const (
 	defaultChunkSize = 4096
 	// gzipDecoderMemoryBytes covers the 32 KiB window and the Huffman tables.
 	gzipDecoderMemoryBytes = 48 << 10
-	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
-	maxZstdWindow = 8 << 20
-	// zstdBufferBytes covers the block buffers and tables of a zstd decoder.
-	zstdBufferBytes = 1 << 20
 )
 
 // A decoderLibrary decompresses bodies that have one particular
@@ -81,40 +76,47 @@ func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 	if err := reserve(gzipDecoderMemoryBytes); err != nil {
 		return nil, err
 	}
-	return gzip.NewReader(r)
-}
-
-// openZstd returns a reader that decompresses the zstd data in r. It sizes the
-// decoder's memory for the window of the first frame. A later frame that needs
-// a larger window is an error.
-func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
-	var frame zstd.Header
-	// Peeking further than the header could wait for the next chunk.
-	for n := 1; ; n++ {
-		start, err := r.Peek(n)
-		if err != nil {
-			return nil, err
-		}
-		if err = frame.Decode(start); err == nil {
-			break
-		} else if !errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, err
-		}
-	}
-	window := frame.WindowSize
-	if frame.SingleSegment {
-		window = frame.FrameContentSize
-	}
-	if window > maxZstdWindow {
-		return nil, zstd.ErrWindowSizeExceeded
-	}
-	window = max(window, zstdBufferBytes)
-	// The decoder keeps up to two windows.
-	if err := reserve(2*int(window) + zstdBufferBytes); err != nil {
+	z, err := gzip.NewReader(r)
+	if err != nil {
 		return nil, err
 	}
-	// With a concurrency of 1, the decoder starts no goroutine and needs no
-	// Close.
-	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-		zstd.WithDecoderMaxWindow(window))
+	return &gzipReader{input: r, member: z}, nil
+}
+
+// A gzipReader decompresses a sequence of gzip members.
+type gzipReader struct {
+	input  *bufio.Reader
+	member *gzip.Reader
+	ended  bool // member has been read to its end
+}
+
+func (g *gzipReader) Read(p []byte) (int, error) {
+	for {
+		if g.ended {
+			if magic, _ := g.input.Peek(2); string(magic) != "\x1f\x8b" {
+				return 0, discardTrailer(g.input)
+			}
+			if err := g.member.Reset(g.input); err != nil {
+				return 0, unexpectedEOF(err)
+			}
+		}
+		g.member.Multistream(false)
+		n, err := g.member.Read(p)
+		g.ended = err == io.EOF
+		if !g.ended {
+			return n, err
+		}
+		if n > 0 {
+			return n, nil
+		}
+	}
+}
+
+// discardTrailer drops the bytes that follow the compressed data, as Envoy
+// does, and returns io.EOF. Some clients append a line end.
+func discardTrailer(r io.Reader) error {
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return err
+	}
+	return io.EOF
 }

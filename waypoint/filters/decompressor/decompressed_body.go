@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"sync"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
@@ -49,11 +48,7 @@ type decompressedBody struct {
 	outputBytes     uint64
 	err             error // returned by all further reads
 	trailers        header.Fields
-
-	// mu guards the reservation, because the request can end during a Read.
-	mu             sync.Mutex
-	reservedBytes  int64
-	memoryReleased bool
+	memory          *filter.MemoryReservation
 }
 
 func (b *decompressedBody) Read(p []byte) (int, error) {
@@ -92,7 +87,7 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		}
 	}
 	b.decoder = nil
-	b.releaseMemory()
+	b.memory.Close()
 	return n, b.err
 }
 
@@ -107,11 +102,8 @@ func (b *decompressedBody) decode(p []byte) (int, error) {
 			return 0, err // An empty body stays empty.
 		}
 		decoder, err := b.filter.library.openDecoder(r, b.reserveMemory)
-		if err == io.EOF {
-			err = io.ErrUnexpectedEOF
-		}
 		if err != nil {
-			return 0, err
+			return 0, unexpectedEOF(err)
 		}
 		b.decoder = decoder
 	}
@@ -127,23 +119,12 @@ func (b *decompressedBody) addTrailers() {
 	b.trailers.SetByLowercaseName(b.filter.byteCountTrailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
-// reserveMemory charges the given number of bytes to the memory budget until
-// releaseMemory is called.
+// reserveMemory changes the decoder's reservation by the given number of bytes.
 func (b *decompressedBody) reserveMemory(bytes int) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.memoryReleased || !b.filter.memoryBudget.TryReserve(int64(bytes)) {
+	if !b.memory.Grow(bytes) {
 		return errNoMemory
 	}
-	b.reservedBytes += int64(bytes)
 	return nil
-}
-
-func (b *decompressedBody) releaseMemory() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.filter.memoryBudget.Release(b.reservedBytes)
-	b.reservedBytes, b.memoryReleased = 0, true
 }
 
 // Buffered implements [filter.BodySource]. It always returns n = 0, because the

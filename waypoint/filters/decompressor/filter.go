@@ -20,7 +20,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
@@ -30,9 +29,6 @@ import (
 // Options are the filter's dependencies.
 type Options struct {
 	Stats *metrics.Stats
-	// MemoryBudget limits the memory of all decoders. A nil Budget is
-	// unlimited.
-	MemoryBudget *h2.MemoryBudget
 	// Libraries are the optional compression libraries; see
 	// [compressor.Options].
 	Libraries map[string]compressor.CompressionLibrary
@@ -45,8 +41,8 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 
 type httpFilter struct {
 	filter.ConfiguredFilterName
-	library                       decoderLibrary
-	memoryBudget                  *h2.MemoryBudget
+	library decoderLibrary
+
 	requestConfig, responseConfig directionConfig
 	advertiseEncoding             bool   // add the coding to the request's Accept-Encoding
 	byteCountTrailerPrefix        string // of the trailers with the byte counts
@@ -70,7 +66,7 @@ func (o Options) compile(
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		ConfiguredFilterName: name, library: lib, memoryBudget: o.MemoryBudget,
+		ConfiguredFilterName: name, library: lib,
 		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
 		responseConfig: o.newDirectionConfig(stats+"response.",
 			c.GetResponseDirectionConfig().GetCommonConfig()),
@@ -141,9 +137,12 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	} else {
 		fields.DelByName("content-encoding")
 	}
-	b := &decompressedBody{filter: f, directionConfig: d, compressedInput: countingReader{source: source}}
-	x.OnEnd(b.releaseMemory)
-	x.SetBodySource(b)
+	x.SetBodySource(&decompressedBody{
+		filter:          f,
+		directionConfig: d,
+		compressedInput: countingReader{source: source},
+		memory:          x.NewReservation(),
+	})
 }
 
 func hasNoTransform(fields *header.Fields) bool {

@@ -53,13 +53,13 @@ func (c testEncoding) compress(text string) []byte {
 	return b.Bytes()
 }
 
-func (c testEncoding) buildFilter(t *testing.T, budget *h2.MemoryBudget, settings string) filter.HTTPFilter {
+func (c testEncoding) buildFilter(t *testing.T, settings string) filter.HTTPFilter {
 	t.Helper()
 	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
 		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
 	return filtertest.MustCompile(t, NewHTTPFilterCompiler(Options{
-		Stats: metrics.NewStats(), MemoryBudget: budget, Libraries: brotli.CompressorsByConfigType(),
+		Stats: metrics.NewStats(), Libraries: brotli.CompressorsByConfigType(),
 	}), "f", config)
 }
 
@@ -79,7 +79,8 @@ func (c testEncoding) startRequest(
 	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
 	callbacks := filtertest.GetFakeCallbacks(x)
 	callbacks.Body = []byte{}
-	c.buildFilter(t, budget, "").Request(x)
+	callbacks.MemoryBudget = budget
+	c.buildFilter(t, "").Request(x)
 	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerBodySource{compressed}
 	return callbacks.BodySource, callbacks
 }
@@ -107,8 +108,7 @@ func TestDecompressBody(t *testing.T) {
 			{name: "ratio exceeded", input: c.compress(strings.Repeat("a", 4<<20)), status: 413},
 			{name: "truncated", input: valid[:len(valid)/2], status: 400},
 			{name: "truncated header", input: valid[:1], status: 400},
-			{name: "followed by garbage", input: append(c.compress("a"), "forbidden forbidden"...), status: 400},
-			{name: "no memory", input: valid, budget: 100 << 10, status: 503},
+			{name: "no memory", input: valid, budget: 50 << 10, status: 503},
 		} {
 			t.Run(c.name+"/"+tt.name, func(t *testing.T) {
 				budget := h2.NewBudget(1 << 30)
@@ -137,6 +137,64 @@ func TestDecompressBody(t *testing.T) {
 					t.Errorf("the trailer reports %q bytes, want %d", size, len(got))
 				}
 			})
+		}
+	}
+}
+
+// TestBytesAfterTheCompressedData verifies that a further gzip member or zstd
+// frame is decompressed, and that other bytes never reach the application.
+func TestBytesAfterTheCompressedData(t *testing.T) {
+	for _, c := range testEncodings() {
+		for _, rest := range []string{"\n", "\r\n", "forbidden forbidden", string(c.compress("b"))} {
+			body, _ := c.startRequest(t, h2.NewBudget(1<<30), strings.NewReader(string(c.compress("a"))+rest))
+			got, err := io.ReadAll(body)
+			want := "a"
+			if rest == string(c.compress("b")) {
+				want = "ab"
+			}
+			if c.name == "br" { // The format has no way to mark a second stream.
+				if err == nil {
+					t.Errorf("br followed by %q: got %q, want an error", rest, got)
+				}
+			} else if string(got) != want || err != nil {
+				t.Errorf("%s followed by %q: got %q, %v, want %q", c.name, rest, got, err, want)
+			}
+		}
+	}
+}
+
+// TestZstdMemoryFollowsTheOutput decompresses frames that declare the largest
+// window. Their matches reach back further than the small windows that the
+// decoder tries first.
+func TestZstdMemoryFollowsTheOutput(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	zstdEncoding := testEncodings()[2]
+	for _, c := range []struct{ size, budget int }{
+		{100 << 10, 5 << 18},
+		{firstZstdWindow - maxZstdBlock + 1, 3 << 20},
+		{firstZstdWindow + 1, 3 << 20},
+		{700 << 10, 4 << 20},
+		{secondZstdWindow + 1, 11 << 20},
+		{5 << 20, 11 << 20},
+	} {
+		text := make([]byte, c.size)
+		for i := range text {
+			text[i] = byte(random.IntN(64))
+		}
+		copy(text[c.size-20_000:], text)
+		// The first frame has a smaller window, and a skippable frame follows.
+		input := bytes.NewBuffer(append(zstdEncoding.compress("a"), "\x50\x2a\x4d\x18\x01\x00\x00\x00x"...))
+		w := zstdEncoding.newWriter(input)
+		_, _ = w.Write(text[:1])
+		_ = w.Flush() // The encoder now cannot know the size.
+		_, _ = w.Write(text[1:])
+		_ = w.Close()
+		for _, reader := range []func(io.Reader) io.Reader{iotest.HalfReader, iotest.DataErrReader} {
+			budget := h2.NewBudget(2 * int64(c.budget))
+			body, _ := zstdEncoding.startRequest(t, budget, reader(bytes.NewReader(input.Bytes())))
+			if got, err := io.ReadAll(body); string(got) != "a"+string(text) || err != nil {
+				t.Errorf("decompressing %d bytes with a budget of %d: got %d bytes, %v", c.size+1, c.budget, len(got), err)
+			}
 		}
 	}
 }
@@ -191,7 +249,7 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
 		filtertest.GetFakeCallbacks(x).Body = []byte("12345")
-		testEncodings()[0].buildFilter(t, nil, c.settings).Request(x)
+		testEncodings()[0].buildFilter(t, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" +
 			value("accept-encoding"); got != c.want {
