@@ -90,6 +90,9 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		if e.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
 			t.Errorf("%q: x-envoy-external-address is there: %v", principal, !trusted)
 		}
+		if e.x.Reset(); e.x.UntrustedClientAddr.IsValid() {
+			t.Errorf("%q: the next request inherits the claimed address %v", principal, e.x.UntrustedClientAddr)
+		}
 	}
 }
 

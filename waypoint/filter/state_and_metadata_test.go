@@ -2,6 +2,8 @@ package filter
 
 import (
 	"maps"
+	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 	"testing"
@@ -189,5 +191,21 @@ func TestTakeReplyClearsLocalReply(t *testing.T) {
 	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakePendingLocalReply().Status != 403 ||
 		x.TakePendingLocalReply().Status != 0 {
 		t.Error("a reply must end the request, once")
+	}
+}
+
+// TestResetClearsRequestFields verifies that nothing that decides on access
+// reaches the next request, which may come from another client.
+func TestResetClearsRequestFields(t *testing.T) {
+	x := Exchange{
+		Conn:                 &Conn{},
+		Response:             &message.Head{},
+		IgnorePathParameters: true,
+		UntrustedClientAddr:  netip.MustParseAddr("192.0.2.1"),
+	}
+	x.SetBodyBufferLimit(1)
+	x.Reset()
+	if !reflect.DeepEqual(x, Exchange{}) {
+		t.Errorf("after Reset, the exchange is %+v, want the zero value", x)
 	}
 }
