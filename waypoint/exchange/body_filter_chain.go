@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -25,9 +24,10 @@ type bodyFilterChain struct {
 	buffered       []byte
 	filtersApplied int
 	complete       bool           // the whole body has been read
+	truncated      bool           // readAhead failed and dropped what it had read
 	filterFailed   bool           // a body filter returned an error
 	trailer        *header.Fields // after filtering; nil if there are none
-	reservedBytes  int64          // reserved from HTTPProxy.MemoryBudget
+	held           reservation    // for buffered
 
 	sizeDelta int64            // net bytes that filters have added
 	readErr   error            // error from reading ahead in a response
@@ -145,10 +145,6 @@ func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
 	return nil
 }
 
-// initialBodyBufferSize is the initial capacity of the buffer for a body that a
-// filter reads with ReadBody.
-const initialBodyBufferSize = 4 << 10
-
 // errNoMemory means that a body cannot be buffered, because the memory that all
 // requests share for buffered bodies is used up.
 var errNoMemory = filter.ErrNoMemory
@@ -158,54 +154,53 @@ var errNoMemory = filter.ErrNoMemory
 // byte count and error. The count is taken before the body filters change the
 // data.
 func (p *bodyFilterChain) readAhead(
-	from bodyReader, limit int, budget *h2.MemoryBudget, received func(n int, err error),
+	from bodyReader, limit int, budget clientBudget, received func(n int, err error),
 ) error {
 	if err := p.applyNewFiltersToBuffer(); err != nil {
 		return err
 	}
+	// The final size is unknown, or only the client's claim. The bytes are
+	// therefore collected in pooled buffers and joined at the end.
+	var chunks message.ChunkList
+	defer chunks.Free()
 	for !p.complete {
 		available, all := from.Buffered()
-		full := len(p.buffered) >= limit
-		if full && (available > 0 || !all) {
+		room := limit - len(p.buffered) - chunks.Len()
+		if room <= 0 && (available > 0 || !all) {
 			break
 		}
-		maxRead := max(limit-len(p.buffered), 1) // with a full buffer, only EOF remains
 		chunk, err := message.ReadChunk(func(b []byte) (int, error) {
-			return from.Read(b[:min(len(b), maxRead)])
+			return from.Read(b[:min(len(b), max(room, 1))]) // without room, only EOF remains
 		}, available)
 		received(len(chunk.Bytes), err)
-		err = p.bufferChunk(chunk.Bytes, err, from, budget)
+		var out []byte
+		if err == nil || err == io.EOF {
+			out, err = p.filterChunk(chunk.Bytes, err == io.EOF, from)
+		}
+		chunks.Append(out)
 		chunk.Free()
+		if err == nil && !p.held.resize(budget, len(p.buffered)+chunks.Cap()) {
+			p.complete, p.trailer = false, nil // the buffer lacks these chunks
+			err = errNoMemory
+		}
 		if err != nil {
+			p.truncated = true
 			return err
 		}
 	}
-	return nil
-}
-
-// bufferChunk passes the result of a Read through the filters and appends their
-// output to the buffer. It returns errNoMemory if the budget does not allow the
-// buffer to grow.
-func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, budget *h2.MemoryBudget) error {
-	if err != nil && err != io.EOF {
-		return err
-	}
-	if chunk, err = p.filterChunk(chunk, err == io.EOF, from); err != nil {
-		return err
-	}
-	if need := len(p.buffered) + len(chunk); need > cap(p.buffered) {
-		// Reserve twice the size, because a filter that reads the body usually
-		// copies it into a message.
-		size := max(2*cap(p.buffered), initialBodyBufferSize, need)
-		more := 2*int64(size) - p.reservedBytes
-		if !budget.TryReserve(more) {
-			p.complete, p.trailer = false, nil // the buffer lacks this chunk
-			return errNoMemory
-		}
-		p.reservedBytes += more
+	if size := len(p.buffered) + chunks.Len(); size > cap(p.buffered) {
 		p.buffered = append(make([]byte, 0, size), p.buffered...)
 	}
-	p.buffered = append(p.buffered, chunk...)
+	p.buffered = chunks.AppendTo(p.buffered)
+	return p.reserveBuffer(budget)
+}
+
+// reserveBuffer adjusts p's reservation to the size of its buffer. It returns
+// errNoMemory if the buffer has grown by more than the budget allows.
+func (p *bodyFilterChain) reserveBuffer(budget clientBudget) error {
+	if !p.held.resize(budget, len(p.buffered)) {
+		return errNoMemory
+	}
 	return nil
 }
 
@@ -215,24 +210,22 @@ func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 	return p.buffered[:min(len(p.buffered), limit)], p.complete && len(p.buffered) <= limit
 }
 
-// release clears p for the next message and returns its reserved memory to the
-// shared budget. It keeps a small buffer for reuse.
-func (p *bodyFilterChain) release(budget *h2.MemoryBudget) {
-	p.releaseReservedMemory(budget)
+// release clears p for the next message.
+func (p *bodyFilterChain) release() {
+	p.freeBuffer()
 	clear(p.filters)
-	if cap(p.buffered) > maxFilterChunkBytes {
-		p.buffered = nil
-	}
-	p.filters, p.buffered = p.filters[:0], p.buffered[:0]
+	p.filters = p.filters[:0]
 	p.filtersApplied, p.sizeDelta = 0, 0
-	p.complete, p.filterFailed = false, false
+	p.complete, p.truncated, p.filterFailed = false, false, false
 	p.trailer, p.readErr, p.detached = nil, nil, nil
 }
 
-// releaseReservedMemory returns the memory that p has reserved to budget.
-func (p *bodyFilterChain) releaseReservedMemory(budget *h2.MemoryBudget) {
-	if p.reservedBytes > 0 {
-		budget.Release(p.reservedBytes)
-		p.reservedBytes = 0
+// freeBuffer empties p's buffer and returns its memory to the budget. It keeps
+// a small buffer for reuse.
+func (p *bodyFilterChain) freeBuffer() {
+	p.held.release()
+	if cap(p.buffered) > maxFilterChunkBytes {
+		p.buffered = nil
 	}
+	p.buffered = p.buffered[:0]
 }

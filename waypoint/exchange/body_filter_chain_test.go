@@ -8,7 +8,6 @@ import (
 	"testing/iotest"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
@@ -31,24 +30,28 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 	}
 }
 
-// TestReadAheadBufferAccounting verifies the memory accounting for a body that
-// a filter reads in advance. The buffer grows by doubling, twice its size is
-// reserved from the memory budget, and the reservation is released at the end.
-func TestReadAheadBufferAccounting(t *testing.T) {
-	var p bodyFilterChain
-	budget := h2.NewBudget(1 << 20)
-	for _, step := range []struct{ bytes, capacity int }{
-		{1, initialBodyBufferSize}, {initialBodyBufferSize - 1, initialBodyBufferSize}, {1, 2 * initialBodyBufferSize},
-		{5 * initialBodyBufferSize, 6*initialBodyBufferSize + 1},
-	} {
-		if err := p.bufferChunk(make([]byte, step.bytes), nil, nil, budget); err != nil ||
-			budget.HeldBytes() != 2*int64(step.capacity) {
-			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.HeldBytes(),
-				step.capacity, err)
+// TestBufferedBodyIsReservedAtItsSize verifies that the reservation follows the
+// body as filters read and replace it, and ends when the body is discarded.
+func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
+	e := newExchangeWithBody(strings.Repeat("x", 300_000))
+	check := func(step string, want int64) {
+		t.Helper()
+		if got := e.env.MemoryBudget.HeldBytes(); got != want {
+			t.Errorf("after %s, %d bytes are reserved, want %d", step, got, want)
 		}
 	}
-	if p.release(budget); budget.HeldBytes() != 0 || len(p.buffered) != 0 {
-		t.Errorf("%d bytes are counted and %d kept in the end", budget.HeldBytes(), len(p.buffered))
+	for _, limit := range []int{1, 70_000, 300_000} {
+		if _, _, err := e.ReadBody(limit); err != nil {
+			t.Fatal(err)
+		}
+		check("ReadBody", int64(limit))
+	}
+	e.SetBody(make([]byte, 50_000))
+	check("SetBody", 50_000)
+	e.body.discard()
+	check("discard", 0)
+	if len(e.env.usage.bytes) != 0 {
+		t.Errorf("the usage by client is %v, want it empty", e.env.usage.bytes)
 	}
 }
 

@@ -93,9 +93,10 @@ func (e *exchange) isAwaitingRequestBody() bool {
 		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
 		return false
 	}
-	e.body.mu.Lock()
-	defer e.body.mu.Unlock()
-	return !e.body.writeFailed && (e.body.pumpStarted || e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0)
+	if e.body.relay != nil {
+		return !e.body.relay.hasWriteFailed()
+	}
+	return e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0
 }
 
 // checkRedirectLoop records a failure if the redirect with the given status

@@ -78,14 +78,13 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 	}
 	defer e.OnAbort(nil)
 	defer e.markCachedClockStale()
-	err = e.body.readAhead(e.body.source(), limit, e.env.MemoryBudget, func(n int, _ error) {
+	err = e.body.readAhead(e.body.source(), limit, e.budget(), func(n int, _ error) {
 		if !e.body.hasReplacementBody() {
 			e.rec.BytesReceived += uint64(n)
 		}
 		e.markStreamActivity()
 	})
 	if err != nil {
-		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // this error is never wrapped
 		e.body.recordReadError(err)
 		return nil, false, err
 	}
@@ -121,7 +120,7 @@ func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err 
 	p := e.responseBodyFilterChain()
 	if p.readErr == nil {
 		from := p.replacedOrOriginalBody(e.lease.Stream)
-		p.readErr = p.readAhead(from, limit, e.env.MemoryBudget, func(n int, err error) {
+		p.readErr = p.readAhead(from, limit, e.budget(), func(n int, err error) {
 			if !p.hasReplacementBody() {
 				e.rec.UpstreamWireBytesReceived += uint64(n)
 			}
@@ -152,15 +151,12 @@ func (e *exchange) OnEnd(f func()) {
 }
 
 func (e *exchange) TryReserveMemory(n int) bool {
-	if !e.env.MemoryBudget.TryReserve(int64(n)) {
-		return false
-	}
-	e.getOrAllocRarelyUsedState().memoryReservedByFilters += int64(n)
-	return true
+	held := &e.getOrAllocRarelyUsedState().heldByFilters
+	return held.resize(e.budget(), held.bytes+n)
 }
 
 func (e *exchange) NewReservation() *filter.MemoryReservation {
-	r := filter.NewMemoryReservation(e.env.MemoryBudget)
+	r := filter.NewMemoryReservation(e.budget())
 	e.OnEnd(r.Close)
 	return r
 }

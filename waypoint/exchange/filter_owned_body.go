@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,7 +9,6 @@ import (
 	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -30,7 +30,6 @@ type filterOwnedBody struct {
 type filterBodyReader struct {
 	unbufferedSource filter.BodySource // nil if the whole body is buffered
 	afterEachRead    func()            // called after each read from src
-	memoryBudget     *h2.MemoryBudget
 	closed           atomic.Bool
 	sourceReadFailed atomic.Bool // src failed before Close was called
 
@@ -47,8 +46,8 @@ var errBodyReadAfterEnd = errors.New("message has already ended")
 // filter to use. The reader takes over the buffered bytes and the body filters
 // of p. It reads the rest of the body from src, the client's or upstream's
 // stream.
-func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func(), budget *h2.MemoryBudget) *filterBodyReader {
-	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead, memoryBudget: budget}
+func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filterBodyReader {
+	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead}
 	p.readErr = p.applyNewFiltersToBuffer()
 	t.bodyFilterChain = *p
 	t.detached = nil
@@ -87,6 +86,10 @@ func (t *filterBodyReader) Read(p []byte) (_ int, readErr error) {
 		case len(t.buffered) > 0:
 			n := copy(p, t.buffered)
 			t.buffered = t.buffered[n:]
+			if len(t.buffered) == 0 {
+				t.buffered = nil
+				t.held.release()
+			}
 			return n, nil
 		case t.complete:
 			return 0, io.EOF
@@ -140,7 +143,7 @@ func (t *filterBodyReader) Close() {
 		t.unbufferedSource.Close()
 	}
 	defer t.mu.Unlock()
-	t.releaseReservedMemory(t.memoryBudget)
+	t.held.release()
 }
 
 // closeAllReaders closes all body readers that filters obtained from TakeBody.
@@ -226,16 +229,14 @@ func (e *exchange) TakeBody() filter.BodySource {
 			e.send100Continue()
 		}
 		down := e.downstream
-		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime,
-			e.env.MemoryBudget)
+		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime)
 	}
 	p := e.responseBodyFilterChain()
 	if p.complete {
-		return p.takeBody(nil, nil, e.env.MemoryBudget)
+		return p.takeBody(nil, nil)
 	}
 	up := e.lease.Stream
-	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime,
-		e.env.MemoryBudget)
+	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime)
 }
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
@@ -249,7 +250,7 @@ func (e *exchange) SetBody(b []byte) {
 		if e.requestHasNoBody {
 			e.requestHasNoBody, e.body.none, e.body.complete = false, false, true
 		}
-		e.body.recordReadError(e.body.replaceBody(b))
+		e.body.recordReadError(e.body.replaceBody(b, e.budget()))
 		return
 	}
 	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
@@ -259,18 +260,18 @@ func (e *exchange) SetBody(b []byte) {
 	if e.noResponseBody {
 		e.noResponseBody, p.complete = false, true
 	}
-	p.readErr = p.replaceBody(b)
+	p.readErr = p.replaceBody(b, e.budget())
 }
 
 // replaceBody makes b the body that later filters and the peer receive.
-func (p *bodyFilterChain) replaceBody(b []byte) error {
+func (p *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
 	if !p.complete {
 		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
 	err := p.applyNewFiltersToBuffer()
 	p.buffered, p.filtersApplied = b, len(p.filters)
-	return err
+	return cmp.Or(err, p.reserveBuffer(budget))
 }
 
 // A bodyReplacingFilter is a body filter that discards its input and emits a

@@ -273,8 +273,8 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 	}
 	up := e.lease.Stream
 	defer func() {
-		if e.body.pumpStarted {
-			e.body.detachUpstream(up)
+		if e.body.relay != nil {
+			e.body.relay.detach(up)
 		}
 		e.lease.Release()
 	}()
@@ -295,8 +295,8 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	}
 	if e.perTryTimeout > 0 {
-		e.perTryTimer = e.startTimer(e.perTryTimeout, endReasonPerTryTimeout)
-		defer e.perTryTimer.Stop()
+		e.armPerTryTimeout()
+		defer e.stopPerTryTimeout()
 	}
 	if idle := e.retry.policy.PerTryIdleTimeout; idle > 0 {
 		defer e.startIdleTimer(idle, endReasonPerTryIdleTimeout).Stop()

@@ -25,8 +25,8 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	since := e.elapsed()
 	e.markStreamActivity()
 	e.stopRequestTimeout()
-	if e.body.pumpStarted {
-		e.body.releaseRetryBuffer()
+	if !e.body.none {
+		e.body.discard()
 	}
 	e.recordResponseHeaders(h, since, end)
 	e.rec.ResponseCodeDetails = cmp.Or(e.rec.ResponseCodeDetails, "via_upstream")
@@ -212,7 +212,7 @@ func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 			up.Reset(message.Cancel)
 			return false
 		}
-		p.buffered = p.buffered[:0]
+		p.freeBuffer()
 	}
 	if p.complete {
 		e.closeResponse(p.trailer)

@@ -180,7 +180,7 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 		p.readErr = p.applyNewFiltersToBuffer()
 	}
 	if p.readErr == nil && p.hasReplacementBody() {
-		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.env.MemoryBudget, func(int, error) {})
+		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.budget(), func(int, error) {})
 	}
 	return p.buffered, p.trailer, p.readErr == nil
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -130,7 +129,7 @@ const maxMirrorBacklogBytes = 1 << 20
 // but have not yet been sent to a mirror. Adding bytes never blocks the
 // original request.
 type mirrorBody struct {
-	memoryBudget *h2.MemoryBudget   // charged for pending
+	memoryBudget clientBudget       // charged for pending
 	ctx          context.Context    //nolint:containedctx // done when the mirrored request ends
 	cancel       context.CancelFunc // aborts the mirrored request
 
@@ -144,7 +143,7 @@ type mirrorBody struct {
 // newMirrorBody returns a mirror body that starts with the bytes received so
 // far. Bytes that arrive later are added to it.
 func (b *requestBody) newMirrorBody() *mirrorBody {
-	c := &mirrorBody{memoryBudget: b.e.env.MemoryBudget}
+	c := &mirrorBody{memoryBudget: b.e.budget()}
 	c.cond.L = &c.mu
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	context.AfterFunc(c.ctx, func() {

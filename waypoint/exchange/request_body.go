@@ -4,20 +4,17 @@ import (
 	"errors"
 	"io"
 	"runtime/debug"
-	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
 // smallRequestBodyMaxBytes is the size limit for a small request body. A small
 // body is always kept in memory for retries. If it has fully arrived, the
 // request's own goroutine sends it upstream. A larger body is kept for retries
-// only if tryGrowRetryBuffer can reserve the memory.
+// only while the memory budget allows it.
 const smallRequestBodyMaxBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
@@ -27,32 +24,17 @@ const delayedCloseTimeout = time.Second
 
 // A requestBody forwards the request body from the client to the upstream.
 //
-// If the whole body has already arrived, the request's goroutine sends it.
-// Otherwise a background goroutine runs [requestBody.copyToUpstream] until the
-// body ends. In field names, "pump" means that background goroutine. The
-// goroutine may outlive the upstream attempt that started it, but writes only
-// to that attempt's stream. A retry starts a new goroutine if it needs one.
+// If a small body has already arrived, the request's goroutine sends it.
+// Otherwise a background goroutine, the pump, runs [requestBody.pump] until the
+// body ends. The pump then owns the filter chain, and reaches the current
+// attempt through a [relay].
 type requestBody struct {
-	e *exchange
+	e    *exchange
+	none bool // the request has no body
 
-	// The chain's buffer holds everything read so far for a retry, unless the
-	// body is too large.
 	bodyFilterChain
-	none        bool // the request has no body
-	discarded   bool
-	pumpStarted bool // the pump goroutine was started
-	// hasRetryPolicy is set when the pump starts, because a 1xx response
-	// changes the retry policy.
-	hasRetryPolicy bool
-	// fullyBuffered is true once the pump has buffered the whole body. It may
-	// still be sending it.
-	fullyBuffered atomic.Bool
-	pumpDone      chan struct{}
-	outOfMemory   bool // a filter's ReadBody exceeded the budget
-	// writeFailed is set if a write to sink failed, as a blocked write does
-	// when the request ends. It is guarded by mu.
-	writeFailed     bool
-	responseStarted atomic.Bool // no retry is possible any more
+	relay    *relay // nil unless the pump was started
+	pumpDone chan struct{}
 	// mirrors are the mirrored requests that started before the whole body
 	// arrived.
 	mirrors []*mirrorBody
@@ -60,36 +42,38 @@ type requestBody struct {
 	// errorReply is the local reply for a body that violates its protocol or
 	// that a filter rejected. It is nil while the body is valid.
 	errorReply atomic.Pointer[filter.Reply]
-
-	// mu is held during a write to upstream, which may block until that stream
-	// is reset.
-	mu       sync.Mutex
-	upstream message.Stream // where the pump writes; may be nil
 }
 
 func (b *requestBody) release() {
-	b.bodyFilterChain.release(b.e.env.MemoryBudget)
-	if b.pumpStarted {
-		b.fullyBuffered.Store(false)
-		b.responseStarted.Store(false)
-		b.hasRetryPolicy, b.writeFailed = false, false
+	b.bodyFilterChain.release()
+	if b.relay != nil {
+		b.relay.discard()
+		b.relay, b.pumpDone = nil, nil
 	}
-	b.none, b.discarded, b.pumpStarted, b.pumpDone, b.upstream, b.outOfMemory = false, false, false, nil, nil, false
+	b.none = false
 	if b.errorReply.Load() != nil { // a load is cheaper than a store
 		b.errorReply.Store(nil)
 	}
 }
 
-// canReplay reports whether the body can be sent again in another attempt.
-func (b *requestBody) canReplay() bool {
-	return b.none || !b.pumpStarted && !b.complete || !b.isCopyingInBackground() && b.complete && !b.discarded ||
-		b.fullyBuffered.Load()
+// holdForRetry reports whether the body can be sent again in another attempt.
+// If so, that remains true until the next call to send or discard.
+func (b *requestBody) holdForRetry() bool { return b.relay == nil || b.relay.pause() }
+
+// discard frees the bytes that were kept for retries. It is called when no
+// attempt can follow, so that a long response does not keep them in memory.
+func (b *requestBody) discard() {
+	if b.relay != nil {
+		b.relay.discard()
+	} else {
+		b.freeBuffer()
+	}
 }
 
 // isCopyingInBackground reports whether the goroutine that copies the request
 // body to the upstream is running.
 func (b *requestBody) isCopyingInBackground() bool {
-	if !b.pumpStarted {
+	if b.relay == nil {
 		return false
 	}
 	select {
@@ -105,13 +89,9 @@ func (b *requestBody) isCopyingInBackground() bool {
 // a goroutine that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
-	if b.pumpStarted {
-		// The previous attempt was reset, which ends the pump's last write.
-		<-b.pumpDone
-	}
-	if !b.complete && !b.bufferIfFullyReceived() || len(b.buffered) > smallRequestBodyMaxBytes {
-		// Flush the headers first, because the pump is the stream's only writer
-		// from now on.
+	if b.relay != nil || !b.bufferIfFullyReceived() || len(b.buffered) > smallRequestBodyMaxBytes {
+		// Flush the headers first, because another goroutine is the stream's
+		// only writer from now on.
 		err := upstream.Flush()
 		b.startBackgroundCopy(upstream)
 		return err
@@ -187,33 +167,42 @@ func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, faile
 	return p, err
 }
 
-// sendBuffered sends the already buffered part of the request body upstream,
-// and reports whether that was the whole body. The bytes stay buffered for a
-// retry unless they are too large. The goroutine that copies the body upstream
-// calls sendBuffered first.
-func (b *requestBody) sendBuffered() (all bool) {
-	if len(b.buffered) == 0 && !b.complete {
-		return false
+// startBackgroundCopy starts to copy the body to upstream, beginning with the
+// bytes that have already been read.
+func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
+	if b.relay != nil {
+		b.relay.attach(upstream)
+		go b.relay.replay()
+		return
 	}
 	if b.complete {
 		b.e.markRequestComplete(time.Since(b.e.rec.Start))
 	}
-	keep := len(b.buffered) <= b.retryBufferLimit() && b.tryGrowRetryBuffer(len(b.buffered))
-	b.fullyBuffered.Store(keep && b.complete)
-	b.write(message.Chunk{Bytes: b.buffered}, b.complete)
-	if !keep {
-		b.discardBuffer()
+	b.relay = newRelay(&b.bodyFilterChain, b.e.budget(), b.retryBufferLimit())
+	if b.errorReply.Load() != nil { // the part read earlier was invalid
+		b.relay.fail(message.Cancel)
 	}
-	return b.complete
+	b.relay.attach(upstream)
+	b.pumpDone = make(chan struct{})
+	go b.pump()
 }
 
-func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
-	b.upstream, b.pumpStarted, b.pumpDone = upstream, true, make(chan struct{})
-	b.hasRetryPolicy = b.e.retry.retryOn != 0 && b.e.retry.maxRetries != 0
-	go b.copyToUpstream()
+// retryBufferLimit returns how many bytes of the body are kept so that they can
+// be resent. With a retry policy, that is the request's buffer limit, as in
+// Envoy. Without one, the limit is small, because the request is then resent
+// only if a reused connection turns out to be closed.
+func (b *requestBody) retryBufferLimit() int {
+	switch e := b.e; {
+	case e.req.Upgrade != "": // the response has already started
+		return 0
+	case e.retry.retryOn == 0 || e.retry.maxRetries == 0:
+		return smallRequestBodyMaxBytes
+	}
+	return b.e.x.BodyLimit()
 }
 
-func (b *requestBody) copyToUpstream() {
+// pump copies the body from the client until it ends or fails.
+func (b *requestBody) pump() {
 	defer close(b.pumpDone)
 	e := b.e
 	defer func() {
@@ -223,39 +212,20 @@ func (b *requestBody) copyToUpstream() {
 			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
 				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
-			b.resetUpstreamStream(message.InternalError)
+			b.relay.fail(message.InternalError)
 		}
 	}()
-	if b.errorReply.Load() != nil { // the part read earlier was invalid
-		b.resetUpstreamStream(message.Cancel)
-		return
-	}
-	if b.sendBuffered() {
-		return
-	}
-	keep := !b.discarded && e.req.Upgrade == "" && b.mayFitRetryBuffer()
-	for {
+	b.relay.replay()
+	for !b.complete && b.errorReply.Load() == nil {
 		p, err := b.readChunk()
 		out, err := b.filterAndMirrorChunk(p.Bytes, err)
 		if len(p.Bytes) > 0 {
 			e.markStreamActivity()
 		}
 		p.Bytes = out
-		if n := len(out); n > 0 {
-			size := len(b.buffered) + n
-			if keep = keep && size <= b.retryBufferLimit() && !b.responseStarted.Load() &&
-				b.tryGrowRetryBuffer(size); keep {
-				b.buffered = append(b.buffered, out...)
-			} else {
-				b.discardBuffer()
-			}
-		}
 		switch {
 		case b.complete:
 			e.markRequestComplete(time.Since(e.rec.Start))
-			b.fullyBuffered.Store(!b.discarded)
-			b.write(p, true)
-			return
 		case err != nil:
 			// The client disconnected or violated the protocol in the middle of
 			// the body.
@@ -268,30 +238,11 @@ func (b *requestBody) copyToUpstream() {
 				e.downstream.Reset(message.Cancel)
 			}
 			b.recordReadError(err)
-			b.resetUpstreamStream(message.Cancel)
+			b.relay.fail(message.Cancel)
 			return
 		}
-		b.write(p, false)
+		b.relay.send(p, &b.bodyFilterChain, b.source())
 	}
-}
-
-// resetUpstreamStream resets the upstream stream to which the request body is
-// being copied, if there still is one.
-func (b *requestBody) resetUpstreamStream(code message.ResetCode) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.upstream != nil {
-		b.upstream.Reset(code)
-		b.upstream = nil
-	}
-}
-
-// mayFitRetryBuffer reports whether the body may be small enough to buffer for
-// a retry. It returns false if Content-Length exceeds the limit, so that such a
-// body is not buffered needlessly.
-func (b *requestBody) mayFitRetryBuffer() bool {
-	n, err := strconv.ParseUint(b.e.req.Fields.Value(header.ContentLength), 10, 63)
-	return err != nil || n <= uint64(b.retryBufferLimit()) // The limit is positive.
 }
 
 // readChunk blocks until more of the request body arrives from the client, and
@@ -310,46 +261,6 @@ func (b *requestBody) readChunk() (message.Chunk, error) {
 	return message.ReadChunk(b.e.downstream.Read, available)
 }
 
-// write sends the body bytes p to the current upstream stream, or discards them
-// if there is no such stream. If end is true, it also ends the body. Write
-// errors are not returned, because the same failure surfaces when the proxy
-// reads the upstream's response.
-func (b *requestBody) write(p message.Chunk, end bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	upstream := b.upstream
-	if upstream == nil {
-		p.Free()
-		return
-	}
-	err := p.Send(upstream)
-	switch {
-	case err != nil:
-	case end:
-		err = upstream.CloseWrite(b.trailer)
-	default:
-		if n, _ := b.source().Buffered(); n == 0 {
-			err = upstream.Flush()
-		}
-	}
-	if err != nil {
-		b.upstream, b.writeFailed = nil, true
-	}
-}
-
-// detachUpstream ensures that no more of the request body is written to the
-// given upstream stream, so that the stream can be released. If a background
-// goroutine is still copying the body, detachUpstream also resets the stream.
-func (b *requestBody) detachUpstream(upstream message.Stream) {
-	if !b.isCopyingInBackground() {
-		return
-	}
-	upstream.Reset(message.Cancel) // interrupts a blocked Write
-	b.mu.Lock()
-	b.upstream = nil
-	b.mu.Unlock()
-}
-
 // recordReadError records an error from reading the request body, if err is not
 // nil. It must be called before the upstream stream is reset, because the
 // goroutine that sees the reset looks up its cause.
@@ -361,6 +272,8 @@ func (b *requestBody) recordReadError(err error) {
 		b.errorReply.Store(new(b.e.malformedRequestReply(m)))
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
+	} else if errors.Is(err, errNoMemory) {
+		b.errorReply.Store(new(endReasonOverloaded.localReply()))
 	} else if b.filterFailed {
 		b.errorReply.Store(new(endReasonFilterError.newLocalReplyWithExplanation(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
@@ -381,11 +294,11 @@ func (b *requestBody) isPartiallyRead() bool {
 		return false
 	case b.detached != nil:
 		return !b.detached.hasSourceReachedEOF()
-	case b.filterFailed:
+	case b.isCopyingInBackground(), b.filterFailed:
 		return true
-	case b.pumpStarted:
-		return b.isCopyingInBackground()
-	case b.complete || len(b.buffered) == 0: // the codec handles an unread body
+	case b.relay != nil:
+		return false
+	case b.complete || len(b.buffered) == 0 && !b.truncated: // the codec handles an unread body
 		return false
 	}
 	_, all := b.e.downstream.Buffered()
@@ -397,6 +310,7 @@ func (b *requestBody) isPartiallyRead() bool {
 // client gets a short time to finish sending. An HTTP/2 client gets RST_STREAM
 // with NO_ERROR (RFC 9113, 8.1).
 func (b *requestBody) stopBackgroundCopy() {
+	b.discard()
 	if !b.isCopyingInBackground() {
 		return
 	}

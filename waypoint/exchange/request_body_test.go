@@ -65,10 +65,15 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	if err := e.body.send(up); err != nil {
 		t.Fatal(err)
 	}
-	if e.body.pumpStarted {
+	if r := e.body.relay; r != nil {
 		<-e.body.pumpDone
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for r.replaying {
+			r.changed.Wait()
+		}
 	}
-	return abbreviateRepeatedChars(up.String()), e.body.pumpStarted
+	return abbreviateRepeatedChars(up.String()), e.body.relay != nil
 }
 
 // TestSmallBodyIsSentInlineAndLargeBodyInBackground verifies how a fully
@@ -91,9 +96,9 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 			got, pumped := sendBody(t, e)
 			long := size > smallRequestBodyMaxBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
-				e.body.canReplay() == long {
+				e.body.holdForRetry() == long {
 				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
-					pumped, e.body.canReplay())
+					pumped, e.body.holdForRetry())
 			}
 			if n := e.env.MemoryBudget.HeldBytes(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)
@@ -109,7 +114,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 	if _, all, err := e.ReadBody(1); all || err != nil {
 		t.Fatal(all, err)
 	}
-	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)ax*65537") {
+	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)a(flush)x*65537") {
 		t.Errorf("the endpoint gets %s", got)
 	}
 }
@@ -133,30 +138,6 @@ func TestBodyFilterErrorResetsUpstream(t *testing.T) {
 	}
 }
 
-func TestRequestBodyCanReplay(t *testing.T) {
-	finished, running := make(chan struct{}), make(chan struct{})
-	close(finished)
-	for name, c := range map[string]struct {
-		pump                    chan struct{} // nil if the pump never started
-		none, complete, tooLong bool
-		want                    bool
-	}{
-		"none":                {none: true, want: true},
-		"not touched":         {want: true},
-		"there at once":       {complete: true, want: true},
-		"kept by the pump":    {pump: finished, complete: true, want: true},
-		"still coming":        {pump: running},
-		"still being written": {pump: running, complete: true},
-		"broken off":          {pump: finished},
-		"too long to be kept": {pump: finished, complete: true, tooLong: true},
-	} {
-		b := &requestBody{none: c.none, discarded: c.tooLong, pumpStarted: c.pump != nil, pumpDone: c.pump}
-		if b.complete = c.complete; b.canReplay() != c.want {
-			t.Errorf("%s: %t", name, !c.want)
-		}
-	}
-}
-
 // TestRetryBufferFollowsTheBufferLimit verifies that with a retry policy, a
 // body is buffered up to the buffer limit if the budget allows it, and is
 // released when the response begins.
@@ -175,14 +156,14 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		e.env.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
 		e.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.req.Fields)
 		first, _ := sendBody(t, e)
-		if got := e.body.canReplay(); got != c.want {
+		if got := e.body.holdForRetry(); got != c.want {
 			t.Errorf("%+v: replayable = %t", c, got)
 		} else if got {
 			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
 				t.Errorf("%+v: the retry sent %s after %s", c, second, first)
 			}
 		}
-		if e.body.releaseRetryBuffer(); e.env.MemoryBudget.HeldBytes() != 0 {
+		if e.body.discard(); e.env.MemoryBudget.HeldBytes() != 0 {
 			t.Errorf("%+v: %d bytes are still held", c, e.env.MemoryBudget.HeldBytes())
 		}
 	}

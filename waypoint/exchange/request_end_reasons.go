@@ -315,7 +315,7 @@ func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
 	s := &e.retry
 	switch {
 	case f.requestEndReason == endReasonRetriableResponse: // decided when the response arrived
-	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
+	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.holdForRetry():
 		return false
 	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
 		!s.disallowTransparentRetry:
@@ -333,7 +333,7 @@ func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
 		f.requestEndReason = expired
 		return false
 	}
-	return !e.hasClientAborted()
+	return !e.hasClientAborted() && e.body.errorReply.Load() == nil
 }
 
 // acquireRetrySlot reports whether the retry policy's limit and the cluster's
@@ -358,7 +358,7 @@ func (e *exchange) acquireRetrySlot() bool {
 // against the cluster's circuit breaker.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.retry
-	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&
+	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.holdForRetry()) &&
 		e.acquireRetrySlot()
 }
 

@@ -87,11 +87,11 @@ const (
 // optionalRequestState holds the state that few requests need. It is allocated
 // on demand.
 type optionalRequestState struct {
-	requestFailureInfo               // set if the request fails
-	hashCookies             []string // Set-Cookie values from hash policies
-	pendingLocalReplyBody   string   // held here until a filter accesses it
-	memoryReservedByFilters int64    // reserved by filters from HTTPProxy.MemoryBudget
-	endCallbacks            []func() // registered by filters with OnEnd
+	requestFailureInfo                // set if the request fails
+	hashCookies           []string    // Set-Cookie values from hash policies
+	pendingLocalReplyBody string      // held here until a filter accesses it
+	heldByFilters         reservation // from TryReserveMemory
+	endCallbacks          []func()    // registered by filters with OnEnd
 }
 
 // getOrAllocRarelyUsedState returns the state that few requests need, and
@@ -110,7 +110,7 @@ func (e *exchange) releaseFilterResources() {
 		for _, f := range e.optionalState.endCallbacks {
 			f()
 		}
-		e.env.MemoryBudget.Release(e.optionalState.memoryReservedByFilters)
+		e.optionalState.heldByFilters.release()
 	}
 }
 
@@ -237,14 +237,11 @@ func (e *exchange) abandonRequest() {
 		e.sendLocalReply(*r)
 		return
 	}
-	switch expired := e.whichTimeoutExpired(); {
-	case expired.hasFlag(reasonIsStreamTimeout):
+	if expired := e.whichTimeoutExpired(); expired.hasFlag(reasonIsStreamTimeout) {
 		e.sendLocalReply(e.recordTimeoutAndBuildReply(expired))
-	case e.body.outOfMemory:
-		e.sendLocalReply(endReasonOverloaded.localReply())
-	default: // the client is about to disconnect
-		e.downstream.Reset(message.InternalError)
+		return
 	}
+	e.downstream.Reset(message.InternalError) // the client is about to disconnect
 }
 
 // rejectForLowMemory rejects a request with a 503 because there is not enough
@@ -307,7 +304,7 @@ func (e *exchange) release() {
 	e.attempt.release()
 	e.recheckState.reset()
 	if e.responseFilters != nil {
-		e.responseFilters.release(env.MemoryBudget)
+		e.responseFilters.release()
 	}
 	if e.x.Conn == &e.connCopy {
 		e.connCopy, e.downstreamConnBeforeCopy = filter.Conn{}, nil

@@ -64,6 +64,7 @@ type HTTPProxy struct {
 
 	dateHeaderCache      dateHeaderCache
 	exchangePool         exchangePool
+	usage                clientUsage
 	savedCONNECTRequests recheck.CONNECTRequestCache
 }
 

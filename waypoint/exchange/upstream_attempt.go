@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"strconv"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -40,12 +39,8 @@ type attemptState struct {
 	cluster *cluster.Cluster
 	// connPoolKey restricts which upstream connections may carry the request.
 	connPoolKey  *cluster.ConnPoolKey
-	attemptIndex uint32 // number of earlier attempts
-	// perTryTimeout is the time allowed for the response headers, or 0 for no
-	// limit.
-	perTryTimeout time.Duration
-	perTryTimer   *time.Timer                    // enforces perTryTimeout
-	lease         cluster.ReservedUpstreamStream // the upstream connection in use
+	attemptIndex uint32                         // number of earlier attempts
+	lease        cluster.ReservedUpstreamStream // the upstream connection in use
 }
 
 // release clears the upstream attempt a so that another request can reuse it.
@@ -277,7 +272,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 // outlier detection and the endpoint's statistics.
 func (a *attempt) recordResponse() {
 	if a.perTryTimeout > 0 {
-		a.perTryTimer.Stop()
+		a.stopPerTryTimeout()
 	}
 	h := a.lease.Host
 	h.ReportResponse(a.resp.Status)

@@ -3,6 +3,7 @@ package h2
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -21,6 +22,8 @@ type chunk struct {
 	next              *chunk
 	buf               []byte // the entire buffer
 	readPos, writePos int    // buf[r:w] is unread
+	// extraOwners counts the calls to Retain that no Free has matched.
+	extraOwners atomic.Int32
 }
 
 // largeChunkSize is the size of a pooled buffer that holds a full DATA frame
@@ -56,6 +59,12 @@ func newChunk(n int) *chunk {
 }
 
 func (c *chunk) free() {
+	if c.extraOwners.Load() > 0 {
+		if c.extraOwners.Add(-1) >= 0 {
+			return
+		}
+		c.extraOwners.Store(0) // the other owner left after the Load
+	}
 	c.next = nil
 	chunkPools[slices.Index(chunkSizes[:], len(c.buf))].Put(c)
 }
@@ -72,6 +81,12 @@ func (c *chunk) Bytes() []byte { return c.buf[c.readPos:c.writePos] }
 
 // Free implements [message.Block].
 func (c *chunk) Free() { c.free() }
+
+// Retain implements [message.SharedBlock].
+func (c *chunk) Retain() int {
+	c.extraOwners.Add(1)
+	return len(c.buf)
+}
 
 func (c *chunk) len() int { return c.writePos - c.readPos }
 
@@ -162,4 +177,4 @@ func (q *pooledByteQueue) discardAll() int {
 	return n
 }
 
-var _ message.Block = (*chunk)(nil)
+var _ message.SharedBlock = (*chunk)(nil)

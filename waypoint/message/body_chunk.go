@@ -40,14 +40,20 @@ var (
 // It reads into the smallest pooled buffer that holds size bytes, or into the
 // largest if none does. It returns a Chunk even if the read fails.
 func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
-	i, _ := slices.BinarySearch(chunkSizes[:], size)
-	i = min(i, len(chunkSizes)-1)
-	buf, ok := chunkPools[i].Get().(*[]byte)
-	if !ok {
-		buf = new(make([]byte, chunkSizes[i]))
-	}
+	buf := getChunkBuffer(size)
 	n, err := read(*buf)
 	return Chunk{Bytes: (*buf)[:n], pooledBuf: buf}, err
+}
+
+// getChunkBuffer returns the smallest pooled buffer that holds size bytes, or
+// the largest if none does.
+func getChunkBuffer(size int) *[]byte {
+	i, _ := slices.BinarySearch(chunkSizes[:], size)
+	i = min(i, len(chunkSizes)-1)
+	if buf, ok := chunkPools[i].Get().(*[]byte); ok {
+		return buf
+	}
+	return new(make([]byte, chunkSizes[i]))
 }
 
 // ReadChunkZeroCopy waits for up to limit bytes from the given reader and

@@ -51,6 +51,16 @@ type Block interface {
 	Free()
 }
 
+// A SharedBlock is a [Block] that can have further owners.
+type SharedBlock interface {
+	Block
+	// Retain adds an owner, and returns the size of the block's buffer in
+	// bytes. The new owner may read the bytes and must call Free. It must not
+	// pass the block to WriteBlock, because a writer uses the buffer's spare
+	// bytes.
+	Retain() int
+}
+
 // A ZeroCopyReader is a [TransportConn] or [Stream] that can return received
 // bytes without copying them.
 type ZeroCopyReader interface {

@@ -76,6 +76,12 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 			reply.Cause = failures.AuthorizationLimit
 			return x.SendLocalReply(reply)
 		}
+		// The check request holds a copy of the body.
+		memory := x.NewReservation()
+		defer memory.Close()
+		if !memory.Resize(len(q.body)) {
+			return x.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the authorization service"))
+		}
 	}
 	q.contextExtensions = f.contextExtensions(x, routeConfig)
 	began := time.Now()

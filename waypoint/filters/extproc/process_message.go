@@ -328,6 +328,12 @@ func (c *processorSession) processBufferedBody(s httpDirection, h *message.Head)
 		return c.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit,
 			"the external processor"))
 	}
+	// The message to the processor holds a copy of the body.
+	memory := c.exchange.NewReservation()
+	defer memory.Close()
+	if !memory.Resize(len(body)) {
+		return c.exchange.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the external processor"))
+	}
 	trailers := c.exchange.Trailer()
 	a, err := c.roundTrip(s, c.newBodyProcessingRequest(s, body, complete && trailers == nil), nil)
 	if err == nil {
@@ -363,7 +369,8 @@ func (c *processorSession) applyBodyResponse(
 	if err != nil {
 		return err
 	}
-	if !c.responseMemory.Grow(len(body)) {
+	// The exchange accounts for a body that is replaced whole.
+	if partial && !c.responseMemory.Grow(len(body)) {
 		return rpc.ErrNoMemory
 	}
 	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&

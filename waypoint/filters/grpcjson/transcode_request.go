@@ -92,7 +92,7 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.FilterChain
 		if err != nil {
 			return x.SendLocalReply(*encodeErrorReply(err))
 		}
-		memory.Resize(cap(frame))
+		memory.Close() // the exchange accounts for the frame
 		x.SetBody(frame)
 	}
 	h.Fields.Del(header.ContentLength)

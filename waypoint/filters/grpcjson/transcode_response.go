@@ -89,7 +89,7 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 			x.SendLocalReply(decodeErrorReply(err))
 			return
 		}
-		memory.Resize(cap(text))
+		memory.Close() // the exchange accounts for the text
 		setContentType(h, contentType)
 	}
 	// Not all clients receive trailers.

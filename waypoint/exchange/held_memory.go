@@ -1,0 +1,90 @@
+package exchange
+
+import "sync"
+
+// clientUsage records how much of the memory budget each client identity holds.
+// It lists only the clients that hold some.
+type clientUsage struct {
+	mu    sync.Mutex
+	bytes map[string]int64
+}
+
+// A clientBudget is the proxy's memory budget as one client may use it. It
+// implements [filter.MemoryBudget].
+//
+// The last quarter of the budget is kept for large headers, and for clients
+// that hold at most a sixteenth of the budget. One client's uploads therefore
+// cannot fail the requests of the others.
+type clientBudget struct {
+	env    *HTTPProxy
+	client string
+}
+
+// budget returns the memory budget of the request's client.
+func (e *exchange) budget() clientBudget { return clientBudget{e.env, e.rec.PeerPrincipal} }
+
+// TryReserve implements [filter.MemoryBudget].
+func (c clientBudget) TryReserve(n int64) bool {
+	shared, usage := c.env.MemoryBudget, &c.env.usage
+	if shared == nil || n == 0 {
+		return true
+	}
+	usage.mu.Lock()
+	defer usage.mu.Unlock()
+	limit := shared.MaxReservableBytes()
+	own := usage.bytes[c.client] + n
+	if own > limit/16 && shared.HeldBytes()+n > limit/4*3 {
+		return false
+	}
+	if !shared.TryReserve(n) {
+		return false
+	}
+	if usage.bytes == nil {
+		usage.bytes = map[string]int64{}
+	}
+	usage.bytes[c.client] = own
+	return true
+}
+
+// Release implements [filter.MemoryBudget].
+func (c clientBudget) Release(n int64) {
+	if n == 0 || c.env.MemoryBudget == nil {
+		return
+	}
+	usage := &c.env.usage
+	usage.mu.Lock()
+	defer usage.mu.Unlock()
+	c.env.MemoryBudget.Release(n)
+	usage.bytes[c.client] -= n
+	if usage.bytes[c.client] == 0 {
+		delete(usage.bytes, c.client)
+	}
+}
+
+// A reservation is the part of a client's budget that one buffer holds. The
+// zero value holds nothing.
+type reservation struct {
+	budget clientBudget
+	bytes  int
+}
+
+// resize changes r to n bytes of the given budget. It returns false and leaves
+// r unchanged if that much is not available.
+func (r *reservation) resize(budget clientBudget, n int) bool {
+	if r.bytes > 0 {
+		budget = r.budget
+	}
+	if n < r.bytes {
+		budget.Release(int64(r.bytes - n))
+	} else if !budget.TryReserve(int64(n - r.bytes)) {
+		return false
+	}
+	*r = reservation{budget, n}
+	return true
+}
+
+// release returns all of r to its budget.
+func (r *reservation) release() {
+	r.budget.Release(int64(r.bytes))
+	*r = reservation{}
+}

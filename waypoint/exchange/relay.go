@@ -1,0 +1,241 @@
+package exchange
+
+import (
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A relay passes a request body from the pump to the current upstream attempt,
+// and keeps what has passed so that a retry can replay it.
+//
+// The pump reads from the client for as long as the body lasts, across all
+// attempts. It pauses from the decision to retry until the next attempt has
+// caught up, so the kept bytes cannot outgrow their limit in that time.
+type relay struct {
+	// mu guards the other fields. It is not held during a write, so the
+	// request's goroutine can decide on a retry while a write is blocked.
+	mu      sync.Mutex
+	changed sync.Cond // a write, a replay or a pause has ended
+
+	upstream    message.Stream // nil between attempts and after a failed write
+	writing     bool           // the pump is writing to upstream
+	replaying   bool           // the kept bytes are being written to upstream
+	paused      bool           // a retry is about to need the kept bytes
+	writeFailed bool           // as a blocked write does when the request ends
+	readFailed  bool           // the body will never be complete
+
+	// The kept bytes are prefix, which filters read before the first attempt,
+	// followed by chunks.
+	prefix    []byte
+	chunks    message.ChunkList
+	held      reservation
+	budget    clientBudget
+	limit     int  // most bytes to keep
+	discarded bool // no replay is possible any more
+	complete  bool // the end of the body has passed
+	trailer   *header.Fields
+}
+
+// newRelay returns a relay that takes over the buffered bytes of p, and keeps
+// up to limit bytes of the body for retries.
+func newRelay(p *bodyFilterChain, budget clientBudget, limit int) *relay {
+	r := &relay{
+		prefix:    p.buffered,
+		held:      p.held,
+		budget:    budget,
+		limit:     limit,
+		discarded: len(p.buffered) > limit,
+		complete:  p.complete,
+		trailer:   p.trailer,
+	}
+	r.changed.L = &r.mu
+	p.buffered, p.held = nil, reservation{}
+	return r
+}
+
+// attach makes upstream the destination of the body. The caller must then call
+// replay, which may block, on any goroutine.
+func (r *relay) attach(upstream message.Stream) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.upstream, r.writeFailed = upstream, false
+	r.replaying, r.paused = true, false
+	if r.readFailed {
+		r.resetUpstreamLocked(message.Cancel)
+	}
+}
+
+// replay writes the kept bytes to the attached stream.
+func (r *relay) replay() {
+	r.mu.Lock()
+	upstream := r.upstream
+	r.mu.Unlock()
+
+	// The kept bytes do not change while replaying is set.
+	var err error
+	if upstream != nil {
+		err = r.writeKept(upstream)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.replaying = false
+	r.finishWriteLocked(err)
+	if r.discarded {
+		r.discardLocked()
+	}
+}
+
+func (r *relay) writeKept(upstream message.Stream) error {
+	if len(r.prefix) > 0 {
+		if _, err := upstream.Write(r.prefix); err != nil {
+			return err
+		}
+	}
+	if err := r.chunks.CopyTo(upstream); err != nil {
+		return err
+	}
+	switch {
+	case r.complete:
+		return upstream.CloseWrite(r.trailer)
+	case len(r.prefix)+r.chunks.Len() > 0:
+		return upstream.Flush()
+	}
+	return nil
+}
+
+// send keeps p, writes it to the current attempt if there is one, and frees it.
+// from is the filter chain that p has passed, and source is its reader.
+//
+// Write errors are not returned, because the same failure surfaces when the
+// proxy reads the upstream's response.
+func (r *relay) send(p message.Chunk, from *bodyFilterChain, source bodyReader) {
+	r.mu.Lock()
+	for r.paused || r.replaying {
+		r.changed.Wait()
+	}
+	r.keepLocked(p)
+	r.complete, r.trailer = from.complete, from.trailer
+	upstream := r.upstream
+	r.writing = upstream != nil
+	r.mu.Unlock()
+	if upstream == nil {
+		p.Free()
+		return
+	}
+
+	var err error
+	defer func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.writing = false
+		r.finishWriteLocked(err)
+	}()
+	if err = p.Send(upstream); err != nil {
+		return
+	}
+	if from.complete {
+		err = upstream.CloseWrite(from.trailer)
+	} else if n, _ := source.Buffered(); n == 0 {
+		err = upstream.Flush()
+	}
+}
+
+func (r *relay) finishWriteLocked(err error) {
+	if err != nil {
+		r.upstream, r.writeFailed = nil, true
+	}
+	r.changed.Broadcast()
+}
+
+// keepLocked adds p to the kept bytes, or discards them all if p does not fit.
+// Retries leave half of the budget to filters, because a retry is optional,
+// whereas a filter that gets no memory fails its request.
+func (r *relay) keepLocked(p message.Chunk) {
+	if r.discarded || len(p.Bytes) == 0 {
+		return
+	}
+	size := len(r.prefix) + r.chunks.Len() + len(p.Bytes)
+	if size > r.limit {
+		r.discardLocked()
+		return
+	}
+	r.chunks.Keep(p)
+	if size <= smallRequestBodyMaxBytes {
+		return
+	}
+	shared := r.budget.env.MemoryBudget
+	memory := len(r.prefix) + r.chunks.Cap()
+	scarce := shared != nil && shared.HeldBytes()+int64(memory-r.held.bytes) > shared.MaxReservableBytes()/2
+	if scarce || !r.held.resize(r.budget, memory) {
+		r.discardLocked()
+	}
+}
+
+// pause stops the pump until the next call to attach or discard. It returns
+// false and does nothing if the body cannot be replayed.
+func (r *relay) pause() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.paused = !r.discarded && !r.readFailed
+	return r.paused
+}
+
+// discard frees the kept bytes, which rules out a retry.
+func (r *relay) discard() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.discardLocked()
+	r.paused = false
+	r.changed.Broadcast()
+}
+
+func (r *relay) discardLocked() {
+	r.discarded = true
+	if r.replaying { // replay frees them
+		return
+	}
+	r.prefix = nil
+	r.chunks.Free()
+	r.held.release()
+}
+
+// fail records that the rest of the body cannot be read, and resets the current
+// attempt so that the endpoint does not take the body for complete.
+func (r *relay) fail(code message.ResetCode) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.readFailed = true
+	r.resetUpstreamLocked(code)
+}
+
+func (r *relay) resetUpstreamLocked(code message.ResetCode) {
+	if r.upstream != nil {
+		r.upstream.Reset(code)
+		r.upstream = nil
+	}
+}
+
+// detach ensures that no more of the body is written to the current attempt, so
+// that its stream can be released. It resets the stream unless the whole body
+// has been written.
+func (r *relay) detach(upstream message.Stream) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.upstream = nil
+	if r.writing || r.replaying || !r.complete && !r.readFailed {
+		upstream.Reset(message.Cancel) // interrupts a blocked write
+	}
+	for r.writing || r.replaying {
+		r.changed.Wait()
+	}
+}
+
+// hasWriteFailed reports whether the last attempt failed to accept the body.
+func (r *relay) hasWriteFailed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.writeFailed
+}
