@@ -57,7 +57,8 @@ import (
 //	eager        with h2 and without tls: use a new connection, and send the
 //	             headers before reading the limits in the server's SETTINGS
 //	meanwhile    repeat the request on a separate client until the fixture ends
-//	aside        send the request once without waiting for its response
+//	aside        send the request once, and continue with the next line when
+//	             it has reached an echo or site application, or has ended
 //	together     HTTP with xN: send the requests concurrently, for tests that
 //	             need a higher rate than a busy machine reaches sequentially
 //	send="TEXT"  TCP: the bytes that the client sends

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -166,7 +165,11 @@ func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	host, _, _ := strings.Cut(r.target, ":")
-	c, resp, err := from.DialWebSocket(ctx, addr, host, r.path)
+	header := http.Header{}
+	for _, h := range r.headers {
+		header.Add(h[0], h[1])
+	}
+	c, resp, err := from.dialWebSocket(ctx, addr, "ws://"+cmp.Or(r.options["host"], host)+r.path, header)
 	o := &requestOutcome{observedValuesByName: map[string]string{}}
 	if resp != nil {
 		o.observedValuesByName["status"] = fmt.Sprint(resp.StatusCode)
@@ -199,7 +202,8 @@ func exchangeWebSocketMessage(c *websocket.Conn, r *fixtureRequest, o *requestOu
 		_, b, err = c.ReadMessage()
 		o.observedValuesByName["recv"] = string(b)
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) {
+	// The WebSocket library replaces os.ErrDeadlineExceeded with its own error.
+	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
 		return nil, err
 	}
 	if err != nil {

@@ -30,6 +30,7 @@ func serveScriptedResponses(p *Pod, l net.Listener) {
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		announceArrival(r)
 		got, _ := io.ReadAll(r.Body)
 		if raw := r.Header.Get("Do-Raw"); raw != "" {
 			c, _, err := http.NewResponseController(w).Hijack()

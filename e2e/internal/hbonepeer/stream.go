@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strconv"
 	"sync"
 	"time"
@@ -30,6 +31,8 @@ type Stream struct {
 	err             error
 	recvWindow      receiveWindow
 	sendWindow      int64
+	readDeadline    deadline
+	writeDeadline   deadline
 }
 
 // A ResetError reports that the peer reset a tunnel.
@@ -187,6 +190,8 @@ func (s *Stream) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		case s.err != nil:
 			return 0, s.err
+		case s.readDeadline.passed():
+			return 0, os.ErrDeadlineExceeded
 		}
 		s.readableCond.Wait()
 	}
@@ -202,6 +207,9 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 	for n < len(p) {
 		for s.err == nil && !s.localClosed &&
 			(s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= maxOutputBufferBytes) {
+			if s.writeDeadline.passed() {
+				return n, os.ErrDeadlineExceeded
+			}
 			c.sendStateChanged.Wait()
 		}
 		switch {

@@ -2,8 +2,10 @@ package hbonepeer
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -29,21 +31,48 @@ func (t Tunnel) LocalAddr() net.Addr { return &net.TCPAddr{} }
 // address of the destination pod.
 func (t Tunnel) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
-// SetDeadline schedules a reset of the tunnel at the given time. Unlike with
-// other connections, a zero time does not cancel an earlier deadline, because
-// no caller needs that.
+// SetDeadline sets the read and write deadlines.
 func (t Tunnel) SetDeadline(at time.Time) error {
-	if !at.IsZero() {
-		time.AfterFunc(time.Until(at), func() { t.Reset(http2.ErrCodeCancel) })
-	}
+	return errors.Join(t.SetReadDeadline(at), t.SetWriteDeadline(at))
+}
+
+// SetReadDeadline implements [net.Conn]. The tunnel stays open when the
+// deadline passes, so that a timeout cannot be mistaken for a reset by the peer.
+func (t Tunnel) SetReadDeadline(at time.Time) error {
+	t.readDeadline.set(at, &t.readableCond)
 	return nil
 }
 
-// SetReadDeadline does nothing. Clients from net/http use timers instead.
-func (t Tunnel) SetReadDeadline(time.Time) error { return nil }
+// SetWriteDeadline implements [net.Conn].
+func (t Tunnel) SetWriteDeadline(at time.Time) error {
+	t.writeDeadline.set(at, &t.conn.sendStateChanged)
+	return nil
+}
 
-// SetWriteDeadline does nothing. Clients from net/http use timers instead.
-func (t Tunnel) SetWriteDeadline(time.Time) error { return nil }
+// A deadline ends waits on a condition variable, whose lock guards it. The zero
+// value never passes.
+type deadline struct {
+	at    time.Time
+	timer *time.Timer
+}
+
+func (d *deadline) set(at time.Time, waiters *sync.Cond) {
+	waiters.L.Lock()
+	defer waiters.L.Unlock()
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+	d.at = at
+	if !at.IsZero() {
+		d.timer = time.AfterFunc(time.Until(at), func() {
+			waiters.L.Lock()
+			defer waiters.L.Unlock()
+			waiters.Broadcast()
+		})
+	}
+}
+
+func (d *deadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
 
 // NewHTTPClient returns a client that gets its connections from connect,
 // regardless of the host in the URL. If h2 is true, it uses HTTP/2 with prior
