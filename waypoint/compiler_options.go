@@ -21,6 +21,7 @@ import (
 // access to the server's secrets, filter dependencies, access logs and tracers.
 func (s *Server) compilerOptions() config.Options {
 	out := s.telemetry
+	out.callerRateLimits.MemoryLimit = s.memoryLimit.Load
 	baggage := peermetadata.Baggage(s.cfg.Node)
 	return config.Options{
 		EnableFilterChainWarming: !s.cfg.dryRun,

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,9 +29,8 @@ func (c countingWriter) Write(p []byte) (int, error) {
 func (c countingWriter) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 // TestMiddlewareUpdateDuringRequests changes a middleware's configuration while
-// requests are inside the middleware. It verifies that the requests continue
-// for the drain time, or are reset if a policy denies them. Every call of the
-// middleware must return.
+// requests are inside the middleware. It verifies that the requests continue,
+// unless a policy denies them. Every call of the middleware must return.
 func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	for _, wraps := range []bool{false, true} {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
@@ -111,5 +111,68 @@ func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 		"http://helloworld/hello",
 		""); status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
+	}
+}
+
+// TestMiddlewareCannotHideBrokenUpload runs middleware that ignores the error
+// from reading the request body, as logging middleware often does. The upstream
+// must not take the bytes so far for a complete body.
+func TestMiddlewareCannotHideBrokenUpload(t *testing.T) {
+	for name, replaceBody := range map[string]func(*http.Request){
+		"buffered": func(r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(strings.NewReader(string(body)))
+		},
+		"buffered with a new length": func(r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(strings.NewReader(string(body)))
+			r.ContentLength = int64(len(body))
+		},
+		"removed": func(r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			r.Body = http.NoBody
+		},
+		"streamed": func(r *http.Request) {
+			original := r.Body
+			out, in := io.Pipe()
+			r.Body = out
+			go func() {
+				_, _ = io.Copy(in, original)
+				_ = in.Close()
+			}()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			entered, left := make(chan struct{}, 2), make(chan struct{}, 2)
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, addWasmPluginFilter)
+			m.extensions = append(m.extensions,
+				newMiddlewareExtension("log", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+					entered <- struct{}{}
+					defer func() { left <- struct{}{} }()
+					replaceBody(r)
+					next.ServeHTTP(w, r)
+				}))
+			m.pushWasmPluginConfig("oci://gowaypoint.invalid/log", "")
+			completed := make(chan string, 2)
+			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				if _, err := io.ReadAll(r.Body); err == nil {
+					completed <- r.URL.Path
+				}
+			})))
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client := m.newHBONEClient("sleep")
+			conn, err := client.openTunnel(httpServiceAddr)
+			testutil.NoError(t, err)
+			fmt.Fprint(conn, "PUT /hello/broken HTTP/1.1\r\nhost: helloworld\r\ntransfer-encoding: chunked\r\n\r\n"+
+				"a\r\nfirst half\r\n")
+			<-entered
+			_ = conn.Close()
+			<-left
+			doRequest(t, client.http1Client(httpServiceAddr), http.MethodPut, "http://helloworld/hello/whole", "all")
+			if got := <-completed; got != "/hello/whole" {
+				t.Errorf("the upstream received a complete body for %s, want only /hello/whole", got)
+			}
+		})
 	}
 }

@@ -54,15 +54,23 @@ func (p requestGroupingRule) String() string {
 	return p.groupBy
 }
 
-// extractGroupKey returns the value by which a rate limit groups the request r,
-// such as a header value or JWT claim. Requests to one Service with the same
-// value share a token bucket. If ok is false, the caller groups by client
-// identity instead.
+// isPerUser reports whether one client can have many buckets.
+func (p requestGroupingRule) isPerUser() bool { return p.groupBy == "header" || p.groupBy == "claim" }
+
+// extractGroupKey returns the i-th value by which a rate limit groups the request
+// r, such as a header value or JWT claim. Requests to one Service with the same
+// value share a token bucket. ok is false if there is no such value.
+//
+// Only a repeated header has several values. Each of them counts, because the
+// application may read any one.
 //
 // For a JWT claim, scope is the token's issuer, so that equal claims from
 // different issuers get different buckets. Otherwise scope is empty. A scope
 // never equals a client identity.
-func (p requestGroupingRule) extractGroupKey(r *extend.Request) (scope, value string, ok bool) {
+func (p requestGroupingRule) extractGroupKey(r *extend.Request, i int) (scope, value string, ok bool) {
+	if i > 0 && p.groupBy != "header" {
+		return "", "", false
+	}
 	switch p.groupBy {
 	case "":
 		return "", "all", true
@@ -72,8 +80,8 @@ func (p requestGroupingRule) extractGroupKey(r *extend.Request) (scope, value st
 		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
 		return "", value, ok
 	case "header":
-		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.headerName)
-		return "", value, value != ""
+		value, ok = extension.Unwrap(r).Request.NthHeaderValue(p.headerName, i)
+		return "", value, ok
 	case "claim":
 		// Istio stores the claims of a verified JWT here.
 		claims := extension.Unwrap(r).Metadata.Get("envoy.filters.http.jwt_authn", "payload").GetStructValue()
@@ -101,8 +109,11 @@ const maxLoggedValueBytes = 64
 func (p requestGroupingRule) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
-	_, value, ok := p.extractGroupKey(r)
-	if !ok || p.groupBy != "header" && p.groupBy != "claim" || isCredentialHeader(p.headerName) {
+	_, value, _ := p.extractGroupKey(r, 0)
+	if p.groupBy == "header" {
+		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.headerName)
+	}
+	if value == "" || !p.isPerUser() || isCredentialHeader(p.headerName) {
 		return caller
 	}
 	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])

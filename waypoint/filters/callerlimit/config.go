@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	// maxLimitsPerPlugin keeps the state of a request on the stack, and a
-	// plugin's buckets below 32 MiB.
+	// maxLimitsPerPlugin keeps the state of a request on the stack.
 	maxLimitsPerPlugin = 16
 	// minTokenInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minTokenInterval = time.Microsecond
@@ -63,9 +62,10 @@ type compiledLimit struct {
 	rate                 bucketRate
 	groupBy              requestGroupingRule
 	dryRun               bool
-	matchConditions      authz.Chain // nil if the limit applies to all requests
+	matchConditions      authz.Chain // denies the requests that the limit applies to; nil for all
 
 	tokenBuckets  *tokenBucketTable
+	maxBuckets    int
 	exceededCount *atomic.Uint64
 }
 

@@ -8,10 +8,12 @@
 package callerlimit
 
 import (
+	"cmp"
 	"fmt"
 	"hash/maphash"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,6 +34,11 @@ const Name = "ratelimit"
 // State is kept while some configuration uses it, so it survives pushes. A
 // Registry is safe for concurrent use.
 type RateLimiterStore struct {
+	// MemoryLimit returns the memory limit of the process in bytes, which
+	// determines the number of buckets. If it is nil or returns 0, a limit of
+	// 1 GiB is assumed. Set it before the store is used.
+	MemoryLimit func() int64
+
 	eventLog  *eventlog.RateLimitedLog
 	startTime time.Time
 	hashSeed  maphash.Seed // random, so that a client cannot construct colliding keys
@@ -83,6 +90,7 @@ func (r *RateLimiterStore) NewExtensionForPlugin(plugin string) extend.Extension
 		}
 		seen := map[string]int{}
 		for _, limit := range limits {
+			limit.maxBuckets = r.maxBuckets(limit, limits)
 			limit.tokenBuckets = getOrCreateCachedValue(&r.bucketTables,
 				rateLimitIdentity{plugin, limit.keyForReusingBuckets, seen[limit.keyForReusingBuckets]})
 			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters,
@@ -91,6 +99,25 @@ func (r *RateLimiterStore) NewExtensionForPlugin(plugin string) extend.Extension
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
+}
+
+// maxBuckets returns the capacity of limit, which is one of a plugin's limits.
+// The limits that have a bucket per user share the plugin's memory equally.
+func (r *RateLimiterStore) maxBuckets(limit *compiledLimit, all []*compiledLimit) int {
+	if !limit.groupBy.isPerUser() {
+		return minTokenBuckets
+	}
+	memory := int64(defaultMemoryLimit)
+	if r.MemoryLimit != nil {
+		memory = cmp.Or(r.MemoryLimit(), memory)
+	}
+	shares := 0
+	for _, l := range all {
+		if l.groupBy.isPerUser() {
+			shares++
+		}
+	}
+	return max(int(memory/memoryPerBucket)/shares, minTokenBuckets)
 }
 
 func getOrCreateCachedValue[K comparable, V any](s *filter.WeakPointerMap[K, V], key K) *V {
@@ -127,19 +154,36 @@ func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 	var storage [maxLimitsPerPlugin]applicableRateLimit
 	charges := storage[:0]
 	for _, limit := range l.limits {
-		if limit.matchConditions != nil && !rbac.PoliciesAllowRequest(limit.matchConditions, x) {
+		if limit.matchConditions != nil && rbac.PoliciesAllowRequest(limit.matchConditions, x) {
 			continue
 		}
-		// A request without a value is limited by client.
-		key := bucketKey{tokenBucketID: owner, clientAndServiceHash: owner}
-		if scope, value, ok := limit.groupBy.extractGroupKey(r); ok {
-			key.tokenBucketID = l.hashBucketID(service, scope, value)
+		first := len(charges)
+		for i := 0; ; i++ {
+			scope, value, ok := limit.groupBy.extractGroupKey(r, i)
+			if !ok {
+				break
+			}
+			key := bucketKey{tokenBucketID: l.hashBucketID(service, scope, value), clientAndServiceHash: owner}
+			charge := applicableRateLimit{limitConfig: limit, tokenBucketKey: key}
+			if value != "" && !slices.Contains(charges[first:], charge) {
+				charges = append(charges, charge)
+			}
 		}
-		charges = append(charges, applicableRateLimit{limitConfig: limit, tokenBucketKey: key})
+		if len(charges) == first { // a request without a value is limited by client
+			key := bucketKey{tokenBucketID: owner, clientAndServiceHash: owner}
+			charges = append(charges, applicableRateLimit{limitConfig: limit, tokenBucketKey: key})
+		}
 	}
-	longest := l.takeTokens(charges)
+	longest, full := l.takeTokens(charges)
+	if longest == nil && full != nil {
+		return extension.OverloadReply(r, fmt.Sprintf("the rate limit %s (%s) of WasmPlugin %s has no room for "+
+			"another bucket; raise the waypoint's memory limit, or use a shorter period so that buckets expire sooner",
+			full.name, full.summary, l.pluginName))
+	}
+	var counted *compiledLimit // a limit's charges are adjacent
 	for _, c := range charges {
-		if c.timeUntilTokenAvailable > 0 && (longest == nil || !c.limitConfig.dryRun) {
+		if c.timeUntilTokenAvailable > 0 && (longest == nil || !c.limitConfig.dryRun) && c.limitConfig != counted {
+			counted = c.limitConfig
 			c.limitConfig.exceededCount.Add(1)
 			if c.limitConfig.dryRun {
 				l.logDryRun(c.limitConfig, r, service)
@@ -166,14 +210,17 @@ func (l *rateLimitEnforcer) hashBucketID(service, scope, value string) uint64 {
 // element the time until its bucket has a token.
 //
 // If every enforced limit has a token, takeTokens takes one from each and
-// returns nil. Otherwise it takes no tokens, and returns the element for the
-// enforced limit with the longest wait.
+// returns nil, nil. Otherwise it takes no tokens. It then returns the element
+// for the enforced limit with the longest wait, and an enforced limit that has
+// no room for the request's bucket. Either may be nil.
 //
 // Dry-run limits never reject a request. To simulate enforcement, their tokens
 // are taken only if every dry-run limit has a token.
-func (l *rateLimitEnforcer) takeTokens(charges []applicableRateLimit) (longest *applicableRateLimit) {
+func (l *rateLimitEnforcer) takeTokens(
+	charges []applicableRateLimit,
+) (longest *applicableRateLimit, full *compiledLimit) {
 	if len(charges) == 0 {
-		return nil
+		return nil, nil
 	}
 	now := time.Since(l.registry.startTime)
 	l.mu.Lock()
@@ -181,22 +228,28 @@ func (l *rateLimitEnforcer) takeTokens(charges []applicableRateLimit) (longest *
 	dryRunExceeded := false
 	for i := range charges {
 		c := &charges[i]
-		c.tokenBucketKey, c.timeUntilTokenAvailable = c.limitConfig.tokenBuckets.findBucketAndWaitTime(c.tokenBucketKey,
-			c.limitConfig.rate, now)
+		limit := c.limitConfig
+		wait, hasRoom := limit.tokenBuckets.waitTime(c.tokenBucketKey, limit.rate, limit.maxBuckets, now)
+		c.timeUntilTokenAvailable = wait
 		switch {
-		case c.timeUntilTokenAvailable == 0:
-		case c.limitConfig.dryRun:
+		case wait == 0 && hasRoom:
+		case limit.dryRun:
 			dryRunExceeded = true
-		case longest == nil || c.timeUntilTokenAvailable > longest.timeUntilTokenAvailable:
+		case !hasRoom:
+			full = limit
+		case longest == nil || wait > longest.timeUntilTokenAvailable:
 			longest = c
 		}
 	}
+	if longest != nil || full != nil {
+		return longest, full
+	}
 	for _, c := range charges {
-		if longest == nil && (!c.limitConfig.dryRun || !dryRunExceeded) {
+		if !c.limitConfig.dryRun || !dryRunExceeded {
 			c.limitConfig.tokenBuckets.takeToken(c.tokenBucketKey, c.limitConfig.rate, now)
 		}
 	}
-	return longest
+	return nil, nil
 }
 
 // formatLimitExceededMessage returns a message for the log and the admin UI

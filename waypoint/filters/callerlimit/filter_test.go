@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"maps"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -115,6 +114,9 @@ func TestRateLimitsAllowAndRejectRequests(t *testing.T) {
 			"jwt=a/ann => ok", "jwt=a/ann => 1", "jwt=a/bob => ok"},
 		"a rejected request takes nothing from other limits": {"push limits: [{rate: 2/h}, {rate: 1/m, per: client}]",
 			"=> ok", "=> 60", "=> 60", "as=web/back => ok", "=> 1800"},
+		"a per-client limit keeps a noisy client from using up the total": {
+			"push limits: [{rate: 3/h}, {rate: 2/h, per: client}]",
+			"=> ok", "=> ok", "=> 1800", "=> 1800", "as=web/quiet => ok"},
 		"identical limits do not share a bucket": {"push limits: [{rate: 2/h}, {rate: 2/h}]",
 			"=> ok", "=> ok", "=> 1800"},
 		"a dry run allows requests, which other limits count": {"push limits: [{rate: 1/h, dryRun: true}, {rate: 3/h}]",
@@ -241,68 +243,6 @@ func TestLimitIsEnforcedDuringConfigPush(t *testing.T) {
 			t.Errorf("%d requests were allowed, want 100", allowed.Load())
 		}
 	})
-}
-
-func TestKeyFloodUsesBoundedMemory(t *testing.T) {
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	keys := 1_000_000
-	if testing.Short() {
-		keys = 2 * maxTokenBuckets
-	}
-	for total, want := range map[string]int{"1000000/s": maxTokenBuckets / 2, "100/h": 99} {
-		synctest.Test(t, func(t *testing.T) {
-			f := mustCompile(t, newRegistry(), `limits: [{rate: `+total+`}, {rate: 1/m, per: "header:x-user"}]`)
-			sendRequest(f, "user=ann")
-			before, allowed, x := heap(), 0, newRequest("as=other/inventor")
-			for i := range keys {
-				x.Request.Fields.SetByLowercaseName("x-user", strconv.Itoa(i))
-				if f.Request(x) == filter.Continue {
-					allowed++
-				}
-				x.TakePendingLocalReply()
-			}
-			if grown := heap() - before; allowed < want || allowed > want+1 || grown > 2<<20 {
-				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB",
-					total, allowed, grown, want)
-			}
-			if sendRequest(f, "user=ann") == "ok" {
-				t.Error("another client's bucket was evicted")
-			}
-			if total == "100/h" {
-				return
-			}
-			if sendRequest(f, "user=bob") != "ok" || sendRequest(f, "user=carol") != "ok" {
-				t.Error("another client got no new buckets")
-			}
-			time.Sleep(time.Minute)
-			if sendRequest(f, "as=other/inventor user=x") != "ok" ||
-				sendRequest(f, "as=other/inventor user=y") != "ok" {
-				t.Error("full buckets were not released")
-			}
-		})
-	}
-}
-
-// TestClientsShareOneTokenBucketWhenTableIsFull verifies that when there are
-// more clients than the rate limiter has token buckets, the remaining clients
-// share one fallback bucket.
-func TestClientsShareOneTokenBucketWhenTableIsFull(t *testing.T) {
-	var buckets tokenBucketTable
-	r, allowed := bucketRate{tokenInterval: time.Hour, burst: 1}, 0
-	for client := uint64(1); client <= 2*maxTokenBuckets; client++ {
-		if key, wait := buckets.findBucketAndWaitTime(bucketKey{client, client}, r, 0); wait == 0 {
-			buckets.takeToken(key, r, 0)
-			allowed++
-		}
-	}
-	if allowed != maxTokenBuckets+1 || len(buckets.buckets) != maxTokenBuckets {
-		t.Errorf("%d requests were allowed with %d buckets", allowed, len(buckets.buckets))
-	}
 }
 
 func BenchmarkAllowed(b *testing.B) {

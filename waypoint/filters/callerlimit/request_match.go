@@ -54,8 +54,9 @@ type WhenCondition struct {
 // invalid.
 var policyErrorPathPrefixRegexp = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
-// compile translates m into a policy that allows the matching requests. It
-// returns nil if m is empty. namespace is the WasmPlugin's namespace.
+// compile translates m into a policy that denies the matching requests. A limit
+// restricts traffic, so it must treat a repeated header as a DENY rule does.
+// compile returns nil if m is empty. namespace is the WasmPlugin's namespace.
 func (m RequestMatch) compile(namespace string) (authz.Chain, error) {
 	rule := m.policyRule()
 	if proto.Size(rule) == 0 {
@@ -67,7 +68,8 @@ func (m RequestMatch) compile(namespace string) (authz.Chain, error) {
 			TargetRefs: []*typev1beta1.PolicyTargetReference{
 				{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: gateway.Name},
 			},
-			Rules: []*securityv1beta1.Rule{rule},
+			Action: securityv1beta1.AuthorizationPolicy_DENY,
+			Rules:  []*securityv1beta1.Rule{rule},
 		}},
 	}, istio.Target{Gateway: gateway})
 	if err != nil {

@@ -3,13 +3,22 @@ package callerlimit
 import "time"
 
 const (
-	// maxTokenBuckets is the maximum number of buckets of one limit, which then
-	// use about 2 MiB. Only buckets that are refilling count, because a full
-	// bucket is equivalent to a new one.
-	maxTokenBuckets = 1 << 15
+	// memoryPerBucket is the part of the proxy's memory limit, in bytes, for
+	// which a plugin may have one bucket. A bucket takes up to 60 bytes, so a
+	// plugin uses at most 3% of the limit.
+	memoryPerBucket = 2 << 10
+	// defaultMemoryLimit is assumed for a process without a memory limit. It is
+	// the limit that Istio gives to a waypoint.
+	defaultMemoryLimit = 1 << 30
+	// minTokenBuckets is the least capacity of a limit. It takes about 2 MiB,
+	// and is more than a mesh has client identities.
+	minTokenBuckets = 1 << 15
+	// ownedPerFreeBucket is how many buckets a client may own for each one that
+	// remains free. One gateway can thus fill eight ninths of a table with its
+	// users, and cannot lock out other clients.
+	ownedPerFreeBucket = 8
 	// fullBucketSweepInterval is the minimum time between two searches of a
-	// table for full buckets. A sweep of the largest table takes about a
-	// millisecond.
+	// table for full buckets, each of which visits every bucket.
 	fullBucketSweepInterval = time.Second
 )
 
@@ -24,7 +33,7 @@ type bucketRate struct {
 type bucketKey struct {
 	tokenBucketID uint64
 	// clientAndServiceHash identifies the client and the Service of the
-	// request. It is also the ID of that client's overflow bucket.
+	// request. It is also the ID of that client's own bucket.
 	clientAndServiceHash uint64
 }
 
@@ -36,67 +45,38 @@ type tokenBucket struct {
 }
 
 // A tokenBucketTable holds the token buckets of one rate limit, for example one
-// bucket per header value. The number of buckets is limited. The zero value is
-// empty. It is not safe for concurrent use.
+// bucket per header value. The zero value is empty. It is not safe for
+// concurrent use.
 //
-// Two rules protect clients from each other. First, a bucket is removed only
-// after it has refilled, so a client cannot reset another client's bucket by
-// forcing it out. Second, one client can fill at most half of the table,
-// because it gets a new bucket only while it owns fewer buckets than there are
-// free slots. Beyond that, the client's requests share one overflow bucket.
+// The table holds only buckets that are refilling, because a full bucket is
+// equivalent to a new one. It never removes any other bucket, so a client cannot
+// reset a bucket by forcing it out.
 type tokenBucketTable struct {
 	buckets                map[uint64]tokenBucket
 	bucketCountByOwnerHash map[uint64]int // the number of buckets by owner
-	// overflowBucketRefilledAt is the time at which the spare bucket is full
-	// again. Requests that find no free slot share the spare bucket.
-	overflowBucketRefilledAt time.Duration
 
 	lastSweep          time.Duration
 	nextSweepThreshold int // the number of buckets at which the next sweep is worthwhile
 }
 
-// overflowBucketKey is the key of the fallback token bucket, which all clients
-// share when the table has no capacity for more buckets.
-var overflowBucketKey = bucketKey{}
-
-// findBucketAndWaitTime selects the token bucket for a request with the given
-// key. It returns that bucket's key and the time until the bucket has a token.
-// It neither blocks nor removes a token.
-func (t *tokenBucketTable) findBucketAndWaitTime(
-	key bucketKey, r bucketRate, now time.Duration,
-) (bucketKey, time.Duration) {
-	b, ok := t.buckets[key.tokenBucketID]
-	if !ok {
-		key = t.chooseNewOrOverflowBucket(key, now)
-		b = t.buckets[key.tokenBucketID]
+// waitTime returns the time until the bucket with the given key has a token. It
+// returns false if there is no such bucket, and a table of the given capacity
+// has no room for it. It neither blocks nor removes a token.
+func (t *tokenBucketTable) waitTime(
+	key bucketKey, r bucketRate, capacity int, now time.Duration,
+) (time.Duration, bool) {
+	if b, ok := t.buckets[key.tokenBucketID]; ok {
+		return max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0), true
 	}
-	if key == overflowBucketKey {
-		b.fullyRefilledAt = t.overflowBucketRefilledAt
-	}
-	return key, max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0)
-}
-
-// chooseNewOrOverflowBucket returns the key of the token bucket to use when the
-// given key has no bucket yet. It returns the same key if the client may create
-// another bucket. Otherwise it returns the key of the client's single overflow
-// bucket. If the table is too full even for that, it returns the key of a
-// bucket that all clients share.
-func (t *tokenBucketTable) chooseNewOrOverflowBucket(key bucketKey, now time.Duration) bucketKey {
-	if (!t.canAddBucket(key.clientAndServiceHash) || len(t.buckets) >= t.nextSweepThreshold) &&
-		now-t.lastSweep >= fullBucketSweepInterval {
+	worthwhile := !t.hasRoom(key.clientAndServiceHash, capacity) || len(t.buckets) >= t.nextSweepThreshold
+	if worthwhile && now-t.lastSweep >= fullBucketSweepInterval {
 		t.evictRefilledBuckets(now)
 	}
-	if t.canAddBucket(key.clientAndServiceHash) {
-		return key
-	}
-	if _, ok := t.buckets[key.clientAndServiceHash]; ok || len(t.buckets) < maxTokenBuckets {
-		return bucketKey{tokenBucketID: key.clientAndServiceHash, clientAndServiceHash: key.clientAndServiceHash}
-	}
-	return overflowBucketKey
+	return 0, t.hasRoom(key.clientAndServiceHash, capacity)
 }
 
-func (t *tokenBucketTable) canAddBucket(owner uint64) bool {
-	return t.bucketCountByOwnerHash[owner] < maxTokenBuckets-len(t.buckets)
+func (t *tokenBucketTable) hasRoom(owner uint64, capacity int) bool {
+	return t.bucketCountByOwnerHash[owner] < ownedPerFreeBucket*(capacity-len(t.buckets))
 }
 
 // evictRefilledBuckets removes the token buckets that have completely refilled,
@@ -114,13 +94,9 @@ func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
 }
 
-// takeToken removes a token from the bucket with the given key, which
-// findBucketAndWaitTime must have returned.
+// takeToken removes a token from the bucket with the given key, and creates the
+// bucket if necessary.
 func (t *tokenBucketTable) takeToken(key bucketKey, r bucketRate, now time.Duration) {
-	if key == overflowBucketKey {
-		t.overflowBucketRefilledAt = max(t.overflowBucketRefilledAt, now) + r.tokenInterval
-		return
-	}
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		if t.buckets == nil {

@@ -92,7 +92,7 @@ func (p *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request
 	combined := &struct { // a single allocation
 		extend.Request
 		requestAccessor
-	}{requestAccessor: requestAccessor{headerView{x.Request}, x, p}}
+	}{requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: p}}
 	combined.Request.Exchange = &combined.requestAccessor
 	return &combined.Request
 }
@@ -156,13 +156,17 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 	}
 	defer h.recoverPanicWithReply(x, &a)
 	view := extendRequestPool.Get().(*reusableRequestWrapper)
-	view.Request.Exchange, view.requestAccessor = &view.requestAccessor,
-		requestAccessor{headerView{x.Request}, x, &h.baseFilter}
+	view.requestAccessor = requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &h.baseFilter}
+	view.Request.Exchange = &view.requestAccessor
 	r := h.Hooks.Request(&view.Request)
+	overloaded := view.requestAccessor.overloaded
 	view.requestAccessor = requestAccessor{}
 	extendRequestPool.Put(view)
 	if r == nil {
 		return filter.Continue
+	}
+	if overloaded {
+		return x.SendLocalReply(callout.NoMemoryReply(r.Why))
 	}
 	out := filter.Reply{
 		Status: r.Status, Body: r.Body, ResponseCodeDetails: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
@@ -227,11 +231,19 @@ type requestAccessor struct {
 	headerView
 	exchange     *filter.Exchange
 	owningFilter *baseFilter
+	overloaded   bool // see OverloadReply
 }
 
 // Unwrap returns the [filter.Exchange] behind an extension's request. It is
 // intended for built-in extensions.
 func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*requestAccessor).exchange }
+
+// OverloadReply returns the reply with which a built-in extension's Request hook
+// fails r because the proxy lacks memory.
+func OverloadReply(r *extend.Request, reason string) *extend.Reply {
+	r.Exchange.(*requestAccessor).overloaded = true
+	return &extend.Reply{Status: http.StatusServiceUnavailable, Why: reason}
+}
 
 func (e *requestAccessor) Method() string       { return e.head.Method }
 func (e *requestAccessor) Path() string         { return e.head.Path }

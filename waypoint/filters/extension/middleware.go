@@ -2,6 +2,7 @@ package extension
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"net/url"
@@ -93,7 +94,8 @@ type call struct {
 // Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 	c := &call{
-		middleware: m, exchange: x, requestAccessor: requestAccessor{headerView{x.Request}, x, &m.baseFilter},
+		middleware: m, exchange: x,
+		requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &m.baseFilter},
 	}
 	c.extensionAPIRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
@@ -116,6 +118,15 @@ func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 		return x.SendLocalReply(c.middleware.outOfMemoryReply())
 	}
 	if calledNext {
+		// The middleware may have ignored the error and restored a part of the
+		// body, which the upstream would take for all of it.
+		if err := c.clientBodyError(); err != nil {
+			c.responseHandled = true
+			if reply, ok := errors.AsType[*filter.Reply](err); ok {
+				return x.SendLocalReply(*reply)
+			}
+			return callout.HandleReadError(x, err)
+		}
 		if reply := c.applyRequestChanges(); reply != nil {
 			c.responseHandled = true
 			return x.SendLocalReply(*reply)

@@ -182,6 +182,9 @@ type requestBody struct {
 	// middleware presumably buffers the bytes that it reads before that, and
 	// streams the rest.
 	requestSentUpstream atomic.Bool
+	// readErr is the first error from reading the client's body. The request
+	// fails with it even if the middleware ignores it.
+	readErr atomic.Pointer[error]
 }
 
 // detachBodyFromProxy returns a reader for the client's request body, and stops
@@ -214,11 +217,25 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	n, err := from.Read(p)
+	if err != nil && err != io.EOF {
+		b.readErr.CompareAndSwap(nil, new(err))
+	}
 	// A growing buffer has up to twice the size.
 	if !b.requestSentUpstream.Load() && !b.call.reserveMemory(2*n) {
 		return 0, filter.ErrNoMemory
 	}
 	return n, err
+}
+
+// clientBodyError returns the error, other than io.EOF, that the middleware got
+// from the client's request body, or nil.
+func (c *call) clientBodyError() error {
+	if b := c.requestBodyReader; b != nil {
+		if err := b.readErr.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
 }
 
 // Close implements [io.Closer]. It does nothing, because the proxy closes the
@@ -239,6 +256,9 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 	n, panicked, err := g.readWithPanicRecovery(p)
 	if panicked != nil {
 		return 0, panicked
+	}
+	if clientErr := g.middlewareCall.clientBodyError(); clientErr != nil {
+		return 0, clientErr
 	}
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
 		return n, new(callout.PayloadTooLargeReply("the request body exceeds a limit set by an extension"))
