@@ -180,7 +180,6 @@ func streamHandleMethods() vm.NativeFuncsByName {
 			return c.pushObject(t, statsClass, c.luaFilter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
-			t.ChargeExecutionSteps(500) // for matching the routes again
 			getInvocationFromSelfArg(t).exchange.ClearRoute()
 			return 0
 		},
@@ -227,7 +226,6 @@ func currentTimestamp(t *vm.Thread) int64 {
 
 func base64Escape(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.ChargeExecutionSteps(len(text) / 4)
 	t.ChargeTemporaryMemory(len(text) + base64.StdEncoding.EncodedLen(len(text)))
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
@@ -236,7 +234,6 @@ func base64Escape(t *vm.Thread) int {
 // ignores white space, and padding may be missing or consist of dots.
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.ChargeExecutionSteps(len(text))
 	t.ChargeTemporaryMemory(2 * len(text))
 	text = strings.Map(func(r rune) rune {
 		switch r {

@@ -25,7 +25,6 @@ func readWholeBody(t *vm.Thread) int {
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
-		t.RaiseInstructionLimit(executionStepsPerBodyByte * len(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
@@ -54,7 +53,6 @@ func bufferMethods() vm.NativeFuncsByName {
 		},
 		"setBytes": func(t *vm.Thread) int {
 			b, text := getBodyBufferFromSelfArg(t), t.CheckString(2)
-			t.ChargeStepsForBytes(len(text))
 			b.call.chargeMemory(t, len(text)-b.replacementSizeOrZero())
 			b.bytes, b.changedByScript = []byte(text), true
 			return t.Return(vm.Int(len(text)))

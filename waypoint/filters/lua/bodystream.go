@@ -35,7 +35,10 @@ const (
 // startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
 func (c *scriptInvocation) startBodyStream() {
-	if c.luaState.script.mayModifyHTTPBody {
+	// The headers are sent before the script sees a chunk. On Envoy, a script
+	// that changes the body's size must therefore change content-length first.
+	p := c.luaState.script
+	if c.changesLength || c.isResponse && p.rewritesResponse || !c.isResponse && p.rewritesRequest {
 		c.head.Fields.Del(header.ContentLength)
 	}
 	c.exchange.AddBodyFilter(c.bodyStream)
@@ -58,7 +61,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	c.luaState.Lock()
 	defer c.luaState.Unlock()
 	chunk := &bodyBuffer{call: c, bytes: p}
-	_, s.err = c.resume(c.luaState.script.stepLimit+executionStepsPerBodyByte*len(p), func(t *vm.Thread) {
+	_, s.err = c.resume(func(t *vm.Thread) {
 		awaited := s.scriptWaitsFor
 		s.scriptWaitsFor = awaitsNothing
 		c.chargeMemory(t, -s.lastReplacementChunkSize)

@@ -34,7 +34,6 @@ type publicKey struct {
 func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
 	if der := bytesArgWithLength(t, 2); len(der) <= maxKeyBytes {
-		t.ChargeExecutionSteps(5000)
 		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
 			imported.key, imported.sizeBytes = key, len(der)
 		}
@@ -56,7 +55,6 @@ func bytesArgWithLength(t *vm.Thread, i int) []byte {
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
 	}
-	t.ChargeExecutionSteps(len(s) / 2)
 	t.ChargeTemporaryMemory(len(s))
 	return []byte(s)
 }
@@ -73,7 +71,6 @@ func verifySignature(t *vm.Thread) int {
 	if !ok {
 		key = &publicKey{}
 	}
-	t.ChargeExecutionSteps(50_000 + key.sizeBytes*key.sizeBytes/4)
 	if problem := key.verify(t.CheckString(2), bytesArgWithLength(t, 4), bytesArgWithLength(t, 6)); problem != "" {
 		return t.Return(vm.Bool(false), t.String(problem))
 	}

@@ -29,6 +29,7 @@ type scriptInvocation struct {
 
 	isResponse     bool
 	headersChanged bool
+	changesLength  bool                     // the script has set or removed content-length
 	abortAction    filter.FilterChainAction // set together with errRequestEnded
 	body           *bodyBuffer              // nil until the script calls body
 	// bodyStream is nil until the script waits for chunks or trailers.
@@ -75,7 +76,7 @@ func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 		return x.SendLocalReply(c.luaFilter.failureReply(err))
 	}
 	c.luaState, c.luaThread = s, s.startLuaThread(c)
-	waiting, err := c.resume(p.stepLimit, c.pushHandlerFunction)
+	waiting, err := c.resume(c.pushHandlerFunction)
 	if !waiting {
 		c.closeLuaThread(err)
 	}
@@ -114,12 +115,11 @@ func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
 	t.Return(handler, c.streamHandleObject.AsLuaValue())
 }
 
-// resume runs the Lua script until it finishes or yields, for at most the given
-// number of execution steps. The function push supplies the values to pass to
-// the script. The result waiting is true if the script yielded to wait for more
-// of the body. Any other yield is an error.
-func (c *scriptInvocation) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
-	yielded, err := c.luaThread.Resume(steps, push)
+// resume runs the Lua script until it finishes or yields. The function push
+// supplies the values to pass to the script. The result waiting is true if the
+// script yielded to wait for more of the body. Any other yield is an error.
+func (c *scriptInvocation) resume(push func(*vm.Thread)) (waiting bool, err error) {
+	yielded, err := c.luaThread.Resume(c.luaState.script.timeLimit, push)
 	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
 		return false, errUnexpectedYield
 	}
@@ -194,7 +194,7 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	f.errors.Inc()
 	f.warn("a Lua script was aborted; the request fails", "err", err)
 	reason := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
-	if errors.Is(err, vm.ErrMemoryLimit) {
+	if errors.Is(err, vm.ErrMemoryLimit) || errors.Is(err, errTooManySlowCalls) {
 		return callout.NoMemoryReply(reason)
 	}
 	return filter.Reply{

@@ -21,8 +21,7 @@ type headerView struct {
 const headerOverheadBytes = 96
 
 // headersFromSelfArg returns the HTTP headers that a Lua method call such as
-// headers:get() operates on, and the script invocation that they belong to. It
-// also charges the script's CPU budget for one search of the headers.
+// headers:get() operates on, and the script invocation that they belong to.
 func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	f := getUserdataFromSelfArg[*headerView](t)
 	c := f.call.raiseErrorIfOutOfScope(t)
@@ -32,7 +31,6 @@ func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 	} else if f.isRequest {
 		h = callout.NewHeaderView(c.exchange.Request)
 	}
-	t.ChargeExecutionSteps(h.Fields.Len())
 	return c, h
 }
 
@@ -47,11 +45,7 @@ func getHeadersForModification(t *vm.Thread) (*scriptInvocation, callout.HeaderV
 	return c, h
 }
 
-func headerNameArg(t *vm.Thread) string {
-	name := t.CheckString(2)
-	t.ChargeExecutionSteps(len(name) / 4)
-	return strings.ToLower(name)
-}
+func headerNameArg(t *vm.Thread) string { return strings.ToLower(t.CheckString(2)) }
 
 func headerMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
@@ -71,14 +65,16 @@ func headerMethods() vm.NativeFuncsByName {
 				if _, ok := h.Get(name, n); !ok {
 					return t.Return(vm.Int(n))
 				}
-				t.ChargeExecutionSteps(h.Fields.Len())
+				t.CheckTime()
 			}
 		},
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := getHeadersForModification(t)
-			h.Del(headerNameArg(t))
+			c, h := getHeadersForModification(t)
+			name := headerNameArg(t)
+			c.changesLength = c.changesLength || name == "content-length"
+			h.Del(name)
 			return 0
 		},
 		"setHttp1ReasonPhrase": noopMethod, "__pairs": iterateHeaders,
@@ -94,7 +90,7 @@ func headerMethods() vm.NativeFuncsByName {
 func setHeader(t *vm.Thread, add bool) int {
 	c, h := getHeadersForModification(t)
 	name, value := headerNameArg(t), t.CheckString(3)
-	t.ChargeExecutionSteps(len(value) / 4)
+	c.changesLength = c.changesLength || name == "content-length"
 	if old, ok := h.Get(name, 0); ok && !add {
 		c.chargeMemory(t, max(len(value)-len(old), 0))
 	} else {
@@ -146,7 +142,7 @@ func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value 
 			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
 		}
 		n := headerOverheadBytes + len(name) + len(text)
-		t.ChargeExecutionSteps(n / 4)
+		t.CheckTime()
 		t.ChargeTemporaryMemory(n)
 		size += n
 		yield(strings.ToLower(name), text)

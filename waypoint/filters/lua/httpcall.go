@@ -22,8 +22,9 @@ import (
 const (
 	// maxAsyncHTTPCalls limits a filter's asynchronous HTTP calls in flight,
 	// like a circuit breaker. A script never learns the result of such a call,
-	// so dropping one cannot change a decision.
-	maxAsyncHTTPCalls = 100
+	// so dropping one cannot change a decision. The limit allows 10,000 calls per
+	// second to a service that responds in 100 ms.
+	maxAsyncHTTPCalls = 1000
 	// asyncCallOverheadBytes is the memory of a call's goroutine and stream, in
 	// bytes.
 	asyncCallOverheadBytes = 16 << 10
@@ -50,7 +51,6 @@ type outboundCall struct {
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
 	c := getInvocationFromSelfArg(t)
-	t.ChargeExecutionSteps(5000)
 	o := &outboundCall{clusters: c.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
@@ -58,7 +58,6 @@ func httpCall(t *vm.Thread) int {
 	size := o.readHeadersArg(t)
 	body := t.OptString(4, "")
 	o.readOptions(t)
-	t.ChargeStepsForBytes(len(body))
 	t.ChargeTemporaryMemory(len(body))
 	o.body = []byte(body)
 
@@ -185,11 +184,6 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptInvocation) int {
 	if len(body) == 0 {
 		return 1 + t.Return(vm.Value{})
 	}
-	// A detached script gets no extra steps, because nothing else would stop an
-	// endless loop of calls.
-	if c.deferredMetadataWrites == nil {
-		t.RaiseInstructionLimit(executionStepsPerBodyByte * len(body))
-	}
 	return 1 + t.Return(t.Bytes(body))
 }
 
@@ -220,12 +214,14 @@ func (f *httpFilter) startAsyncHTTPCall(o *outboundCall, size int) {
 	if !o.reserveMemory(asyncCallOverheadBytes + size) {
 		vm.AbortScript(vm.ErrMemoryLimit)
 	}
-	if f.inFlightAsyncCalls.Add(1) > maxAsyncHTTPCalls {
+	// Calls to a service that hangs must leave memory for the script's requests.
+	limit := min(maxAsyncHTTPCalls, o.script.memoryBudget.maxScriptBytes()/4/asyncCallOverheadBytes)
+	if f.inFlightAsyncCalls.Add(1) > limit {
 		f.inFlightAsyncCalls.Add(-1)
 		o.releaseMemory()
 		f.errors.Inc()
 		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
-			fmt.Errorf("%d calls are in flight", maxAsyncHTTPCalls))
+			fmt.Errorf("%d calls are in flight", limit))
 		return
 	}
 	go func() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
@@ -22,13 +23,12 @@ const (
 	// with many CPUs, because the states share the memory that the script may
 	// retain.
 	maxLuaStates = 8
-	// baseExecutionStepLimit is the number of interpreter steps that one call
-	// of a script may use, which is a few tenths of a second.
-	// executionStepsPerBodyByte is added for each byte of a body that the
-	// script receives, which is enough to parse or hash the body in Lua.
-	// Waiting costs no steps.
-	baseExecutionStepLimit    = 50_000_000
-	executionStepsPerBodyByte = 300
+	// callTimeLimit is the CPU time that one call of a script may use. Encoding
+	// or parsing a body of 1 MiB in Lua takes less than a second.
+	callTimeLimit = 5 * time.Second
+	// loadTimeLimit is the CPU time for validating a script's top-level code. It
+	// is shorter, because the configuration of all Services waits meanwhile.
+	loadTimeLimit = time.Second
 )
 
 // A loadedScript is the source code of a Lua script together with the Lua
@@ -36,21 +36,26 @@ const (
 //
 // The number of states is fixed, like the number of Envoy's worker threads, and
 // all requests on a connection use the same state. A request that waits for a
-// body or an HTTP call does not block other requests on its state.
+// body or an HTTP call does not block other requests on its state. For calls
+// that compute for long, see slow_calls.go.
 type loadedScript struct {
 	source                      string
 	filterDeps                  *deps.FilterDependencies
 	hasOnRequest, hasOnResponse bool // the script defines these functions
-	mayModifyHTTPBody           bool // the source mentions setBytes
-	unsupportedFeatureWarnings  []string
-	stepLimit                   int // baseExecutionStepLimit, except in tests
+	// These are true if the handler replaces body chunks; see rewritesChunks.
+	rewritesRequest, rewritesResponse bool
+	unsupportedFeatureWarnings        []string
+	timeLimit                         time.Duration // callTimeLimit, except in tests
 	// metricsMemoryBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricsMemoryBytes int
 
 	memoryBudget           *scriptMemoryBudget
 	seedForPickingLuaState maphash.Seed
-	luaStates              []lazyLuaState
+	// luaStates holds the states that connections are bound to, followed by
+	// spareStates more.
+	luaStates []lazyLuaState
+	slowCalls slowCalls
 }
 
 // A lazyLuaState holds a Lua state, which is created when a request first needs
@@ -66,39 +71,69 @@ func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
+	states := min(runtime.GOMAXPROCS(0), maxLuaStates)
 	p := &loadedScript{
-		source: source, filterDeps: o, mayModifyHTTPBody: strings.Contains(source, "setBytes"),
-		stepLimit:    baseExecutionStepLimit,
+		source: source, filterDeps: o, timeLimit: callTimeLimit,
 		memoryBudget: &scriptMemoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
-		luaStates: make([]lazyLuaState, min(runtime.GOMAXPROCS(0), maxLuaStates)),
+		luaStates: make([]lazyLuaState, states+spareStates),
 	}
+	p.slowCalls.cpus = make(chan struct{}, max(states-1, 1))
 	// Whether a script is valid must not depend on the current load.
 	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
-		p.recordUnsupportedFeature)
+		loadTimeLimit, p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
 	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
+	p.rewritesRequest, p.rewritesResponse = s.rewritesChunks(s.onRequest), s.rewritesChunks(s.onResponse)
 	runtime.AddCleanup(p, (*scriptMemoryBudget).releaseAll, p.memoryBudget)
 	return p, nil
 }
 
-// lockLuaState locks and returns the Lua state that serves conn.
+// boundStates returns the number of states that connections are bound to.
+func (p *loadedScript) boundStates() int { return len(p.luaStates) - spareStates }
+
+// lockLuaState locks and returns the Lua state that serves conn, or another one
+// while a slow call occupies that state.
 func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
-	slot := &p.luaStates[maphash.Comparable(p.seedForPickingLuaState, conn.RemoteAddr)%uint64(len(p.luaStates))]
+	home := &p.luaStates[maphash.Comparable(p.seedForPickingLuaState, conn.RemoteAddr)%uint64(p.boundStates())]
+	for {
+		s, slowCallDone, err := p.lockSlot(home)
+		if slowCallDone == nil {
+			return s, err
+		}
+		for i := range slices.Backward(p.luaStates) { // the spare states first
+			s, _, err := p.lockSlot(&p.luaStates[i])
+			if s != nil {
+				return s, nil
+			}
+			if err != nil { // probably no memory for another state
+				<-slowCallDone
+				break
+			}
+		}
+	}
+}
+
+// lockSlot locks and returns the state in slot, and creates it if necessary. If a
+// slow call occupies the state, lockSlot instead returns a channel that is closed
+// when that call ends.
+func (p *loadedScript) lockSlot(slot *lazyLuaState) (*luaStateWithScript, <-chan struct{}, error) {
 	for {
 		s := slot.state.Load()
 		if s == nil {
 			if err := p.createLuaStateIfMissing(slot); err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			continue
 		}
-		s.Lock()
+		if done := s.lock.lockUnlessSlow(); done != nil {
+			return nil, done, nil
+		}
 		if !s.isClosedToNewCalls {
-			return s, nil
+			return s, nil, nil
 		}
 		s.Unlock()
 		slot.state.CompareAndSwap(s, nil)
@@ -111,7 +146,7 @@ func (p *loadedScript) createLuaStateIfMissing(slot *lazyLuaState) error {
 	if slot.state.Load() != nil {
 		return nil
 	}
-	s, err := p.newState(p.memoryBudget, nil)
+	s, err := p.newState(p.memoryBudget, p.timeLimit, nil)
 	slot.state.Store(s)
 	return err
 }

@@ -8,7 +8,7 @@ import (
 
 // metadataValueToLua converts a metadata value to a Lua value.
 func metadataValueToLua(t *vm.Thread, v *structpb.Value) vm.Value {
-	t.ChargeExecutionSteps(10)
+	t.CheckTime()
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		return t.String(k.StringValue)
@@ -107,7 +107,7 @@ func (c *metadataConverter) convertString(v vm.Value) string {
 }
 
 func (c *metadataConverter) countAgainstScriptLimits(bytes int) {
-	c.thread.ChargeExecutionSteps(bytes / 8)
+	c.thread.CheckTime()
 	c.thread.ChargeTemporaryMemory(bytes)
 	c.resultBytes += bytes
 }

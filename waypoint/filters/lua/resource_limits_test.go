@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -19,7 +20,7 @@ import (
 )
 
 // buildWithSmallBudget compiles a filter with the memory budget of a 64 MiB
-// pod, of which filters may hold 8 MiB. It also lowers the step limit, to keep
+// pod, of which filters may hold 8 MiB. It also lowers the time limit, to keep
 // the tests fast.
 func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryBudget) {
 	t.Helper()
@@ -27,7 +28,7 @@ func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryB
 	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), MemoryBudget: budget}),
 		canonicalFilterName,
 		scriptConfig(source)).(*httpFilter)
-	f.defaultScript.stepLimit = 5_000_000
+	f.defaultScript.timeLimit = 500 * time.Millisecond
 	return f, budget
 }
 
@@ -69,6 +70,9 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 					%s
 				end
 				envoy_on_request, envoy_on_response = run, run`, source))
+			if !strings.HasPrefix(source, "while true") {
+				f.defaultScript.timeLimit = time.Minute // another limit must apply, even on a slow machine
+			}
 			x := filtertest.New("GET", "/")
 			if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
 				t.Errorf("request: action %v, reply %+v", action, reply)
@@ -110,9 +114,8 @@ func TestScriptSettingInvalidOrHugeHeadersFailsRequest(t *testing.T) {
 	}
 }
 
-// TestScriptCanScanLargeBody verifies that a script's limit on execution steps
-// grows with the body size. Otherwise a client could pad its body to disable a
-// script that inspects bodies.
+// TestScriptCanScanLargeBody verifies that a client cannot pad its body to
+// disable a script that inspects bodies.
 func TestScriptCanScanLargeBody(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()
@@ -121,6 +124,7 @@ func TestScriptCanScanLargeBody(t *testing.T) {
 			if text:byte(i) == 33 then h:respond({[":status"] = "403"}, "no") end
 		end
 	end`)
+	f.defaultScript.timeLimit = callTimeLimit
 	x := newPOST(append(bytes.Repeat([]byte("a"), 900_000), '!'))
 	if f.Request(x); x.TakePendingLocalReply().Status != 403 {
 		t.Error("the guard did not deny the request")

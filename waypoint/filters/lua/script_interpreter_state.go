@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
@@ -13,6 +14,7 @@ import (
 // embedded [vm.State] guards all fields.
 type luaStateWithScript struct {
 	*vm.State
+	lock                  stateLock // the vm.State's Locker
 	script                *loadedScript
 	onRequest, onResponse vm.Value
 	classMetatables       [objectClassCount]*vm.Table // metatables, created on first use
@@ -22,7 +24,7 @@ type luaStateWithScript struct {
 
 // newState creates a Lua state and runs the script's top-level code in it.
 func (p *loadedScript) newState(
-	memory *scriptMemoryBudget, observe func(vm.UndeclaredReference),
+	memory *scriptMemoryBudget, limit time.Duration, observe func(vm.UndeclaredReference),
 ) (*luaStateWithScript, error) {
 	s := &luaStateWithScript{State: vm.New(memory), script: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
@@ -32,7 +34,7 @@ func (p *loadedScript) newState(
 	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
 
 	task := s.startLuaThread(nil)
-	yielded, err := task.Resume(p.stepLimit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	yielded, err := task.Resume(limit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
 	if yielded {
 		err = errUnexpectedYield
 	}
@@ -46,7 +48,16 @@ func (p *loadedScript) newState(
 		s.Close()
 		return nil, err
 	}
+	s.lock.script = p
+	s.Locker, s.OnTick = &s.lock, s.lock.onTick
 	return s, nil
+}
+
+// rewritesChunks reports whether handler evidently replaces streamed body
+// chunks: it can call setBytes, and cannot get a buffer from body().
+func (s *luaStateWithScript) rewritesChunks(handler vm.Value) bool {
+	names := s.ReachableNames(handler)
+	return names["setBytes"] && !names["body"]
 }
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
@@ -74,19 +85,25 @@ func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
 func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
 	p := s.script
-	if limit := p.memoryBudget.maxGlobalsBytes(len(p.luaStates)); !s.isClosedToNewCalls && s.GlobalsExceedBytes(limit) {
+	if limit := p.memoryBudget.maxGlobalsBytes(p.boundStates()); !s.isClosedToNewCalls && s.GlobalsExceedBytes(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
 	// script's counters by sending a request that exceeds a limit.
 	s.isClosedToNewCalls = s.isClosedToNewCalls || tooLarge != nil || errors.Is(err, vm.ErrInternal)
-	if s.openThreadCount--; s.isClosedToNewCalls && s.openThreadCount == 0 {
+	s.openThreadCount--
+	s.freeIfUnused()
+	return tooLarge
+}
+
+// freeIfUnused releases a state that is closed to new calls and has none left.
+func (s *luaStateWithScript) freeIfUnused() {
+	if s.isClosedToNewCalls && s.openThreadCount == 0 {
 		s.Close()
-		for i := range p.luaStates {
-			p.luaStates[i].state.CompareAndSwap(s, nil)
+		for i := range s.script.luaStates {
+			s.script.luaStates[i].state.CompareAndSwap(s, nil)
 		}
 	}
-	return tooLarge
 }
 
 // log writes a message of the script to the proxy's log.
@@ -95,7 +112,6 @@ func (s *luaStateWithScript) log(t *vm.Thread, level slog.Level, text string) {
 	if !log.Enabled(context.Background(), level) {
 		return
 	}
-	t.ChargeExecutionSteps(1000 + len(text))
 	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
 	name := canonicalFilterName
 	if c := t.HostData().(*scriptInvocation); c != nil {

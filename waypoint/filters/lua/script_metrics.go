@@ -38,7 +38,6 @@ func newScriptStats(all *metrics.Stats) *scriptStats {
 // used for another type of metric, or if the script's metrics would use more
 // memory than maxStatBytes.
 func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
-	t.ChargeExecutionSteps(50 + len(name))
 	name = strings.Map(func(r rune) rune {
 		if r <= ' ' || r == '{' || r == '}' || r == ':' {
 			return '_'

@@ -68,7 +68,6 @@ func metadataToStruct(m *filter.DynamicMetadata) *structpb.Struct {
 func streamInfoMethods() vm.NativeFuncsByName {
 	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			t.ChargeExecutionSteps(20)
 			return t.Return(t.String(of(getInvocationFromSelfArg(t).exchange)))
 		}
 	}
@@ -99,7 +98,6 @@ func filterStateMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
 			c := getInvocationFromSelfArg(t)
-			t.ChargeExecutionSteps(len(c.bytesUsedPerMetadataEntry))
 			v, ok := c.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},

@@ -90,7 +90,6 @@ func (c *scriptInvocation) setMetadataOrFilterState(
 ) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	t.ChargeExecutionSteps(50 + len(c.bytesUsedPerMetadataEntry) + size/32)
 	c.chargeMemory(t, size-c.bytesUsedPerMetadataEntry[key])
 	if c.bytesUsedPerMetadataEntry == nil {
 		c.bytesUsedPerMetadataEntry = map[requestStateKey]int{}

@@ -112,9 +112,6 @@ const (
 	// an estimate of the stack memory that one level uses.
 	maxGoStackDepth      = 1000
 	bytesPerGoStackLevel = 2 << 10
-	// executionStepsPerError is the number of steps charged for the Go panic
-	// that raises an error.
-	executionStepsPerError = 300
 )
 
 // usedStackSlots returns the number of slots in use on the thread's value
@@ -189,7 +186,6 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	}
 	t.argBase, t.argCount = base, args
 	scratch := t.scratchMemoryBytes
-	t.remainingSteps -= 4
 	n := fn.native(t)
 	t.scratchMemoryBytes = scratch
 	if n != resultCountNotYetKnown {
@@ -221,7 +217,6 @@ func (t *Thread) returnFromCall(first, n int) {
 		at, want := int(to.firstStackSlot), int(to.expectedResultCount)
 		if want == variableResultCount {
 			want = n
-			t.remainingSteps -= n / 4
 		}
 		for i := range want {
 			if i < n {
@@ -280,7 +275,6 @@ func (t *Thread) runAndRecoverError(minFrames int, start func()) (err *Error) {
 		case nil:
 		case *Error:
 			err = r
-			t.remainingSteps -= executionStepsPerError
 		default:
 			err = &Error{AbortReason: fmt.Errorf("%w: %v", ErrInternal, r)}
 		}
@@ -325,7 +319,7 @@ func (t *Thread) incGoStackDepth() {
 	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
 		AbortScript(ErrNestingLimit)
 	}
-	t.ChargeExecutionSteps(10)
+	t.CheckTime()
 	if t.goStackDepth > 16 {
 		t.chargeAllocation(bytesPerGoStackLevel)
 	}

@@ -13,7 +13,6 @@ import (
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
 	scratch := t.scratchMemoryBytes
 	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
-	t.ChargeExecutionSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
 	p := parser{
 		lexer:                 lexer{thread: t, chunkName: strings.Clone(chunk), source: source, line: 1},
@@ -225,7 +224,7 @@ func (c *compiler) closeBlock() {
 // block has already defined it. Otherwise it saves j until the label is
 // defined.
 func (c *compiler) resolveGoto(label string, j pendingGoto) {
-	c.thread.ChargeExecutionSteps(10)
+	c.thread.CheckTime()
 	b := c.currentBlock
 	if target, ok := b.labelPCs[label]; ok {
 		c.patchJumps(target, j.pc)

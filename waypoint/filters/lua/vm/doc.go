@@ -14,10 +14,10 @@
 //
 // # Limits
 //
-// Every instruction costs one step, and library functions pay in proportion to
-// their work. Every allocation is counted and reserved from a [Budget]
-// (memory_accounting.go). Exceeding a limit aborts the task with an error that
-// pcall and coroutine.resume cannot catch.
+// A timer makes a running task check its CPU time (time_limit.go). Every
+// allocation is counted and reserved from a [Budget] (memory_accounting.go).
+// Exceeding a limit aborts the task with an error that pcall and
+// coroutine.resume cannot catch.
 //
 // # Errors
 //

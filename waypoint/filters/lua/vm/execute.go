@@ -26,9 +26,7 @@ func (t *Thread) executeFrame(f *frame) {
 	for {
 		in := &code[f.pc]
 		f.pc++
-		if s.remainingSteps--; s.remainingSteps < 0 {
-			AbortScript(ErrStepLimit)
-		}
+		s.CheckTime()
 		a := int(in.operandA)
 		switch in.op {
 		case opMove:
@@ -37,7 +35,6 @@ func (t *Thread) executeFrame(f *frame) {
 			clear(r[a : a+int(in.b)])
 		case opNewUpvalueCell:
 			s.chargeAllocation(upvalueCellSize)
-			s.remainingSteps -= 4
 			r[a] = (&upvalueCell{captured: r[a]}).value()
 		case opGetUpvalueCell:
 			r[a] = r[in.b].asUpvalueCell().captured
@@ -84,7 +81,6 @@ func (t *Thread) executeFrame(f *frame) {
 				return
 			}
 		case opNewTable:
-			s.remainingSteps -= 10
 			r[a] = s.NewTable(int(in.b), int(in.c)).Value()
 		case opSetTableLiteralItem:
 			s.setTableLiteralItem(r[a].Table(), int(in.b), rk(in.c))
@@ -222,7 +218,7 @@ func shouldContinueForLoop(i, limit float64, step Value) bool {
 // numbers, or raises an error.
 func (t *Thread) checkForLoopValues(control []Value) {
 	for i, v := range control {
-		n, ok := t.toNumber(v)
+		n, ok := v.Float()
 		if !ok {
 			t.runtimeError("'for' %s must be a number", [...]string{"initial value", "limit", "step"}[i])
 		}
@@ -255,7 +251,6 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 // are r.
 func (s *State) newClosure(parent *luaOrNativeFunction, p *funcProto, r []Value) Value {
 	s.chargeAllocation(functionSize + 8*len(p.upvalueSources))
-	s.remainingSteps -= 10 + len(p.upvalueSources)
 	fn := &luaOrNativeFunction{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
 	for i, c := range p.upvalueSources {
 		if c.inRegister {
@@ -271,7 +266,6 @@ func (t *Thread) copyVarargs(f *frame, to, want int) {
 	if want == variableResultCount {
 		want = int(f.varargCount)
 		t.ensureStack(to + want)
-		t.remainingSteps -= want / 4
 	}
 	n := copy(t.stack[to:to+want], t.stack[f.registerBase-f.varargCount:f.registerBase])
 	clear(t.stack[to+n : to+want])

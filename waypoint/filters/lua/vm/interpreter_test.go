@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 )
 
 // fixedBudget is a Budget of limit bytes.
@@ -23,11 +24,11 @@ func (b *fixedBudget) Reserve(n int) bool {
 func (b *fixedBudget) Release(n int) { b.reserved -= n }
 
 // evaluateLuaSource runs Lua source code in a new thread of s, limited to the
-// given number of execution steps. It returns the results, separated by spaces.
-func evaluateLuaSource(s *State, steps int, source string, args ...string) (string, error) {
+// given CPU time. It returns the results, separated by spaces.
+func evaluateLuaSource(s *State, limit time.Duration, source string, args ...string) (string, error) {
 	task := s.NewRootThread(nil)
 	defer s.CloseRootThread(task)
-	_, err := task.Resume(steps, func(t *Thread) {
+	_, err := task.Resume(limit, func(t *Thread) {
 		t.Push(t.Load("test", source, nil))
 		for _, arg := range args {
 			t.Push(t.String(arg))
@@ -47,6 +48,9 @@ func evaluateLuaSource(s *State, steps int, source string, args ...string) (stri
 	return strings.Join(results, " "), nil
 }
 
+// ErrStepLimit is an alias for tests that name the limit after its checks.
+var ErrStepLimit = ErrTimeLimit
+
 func newState() *State { return New(&fixedBudget{limit: 64 << 20}) }
 
 // runGeneratedProgram runs a program with testdata/driver.lua. As under the
@@ -61,7 +65,7 @@ func runGeneratedProgram(t *testing.T, source string) string {
 		local result
 		string.gsub("x", "x", function() result = loadstring(driver)()(source) end)
 		return result`
-	result, err := evaluateLuaSource(newState(), 1e8, main, string(driver), source)
+	result, err := evaluateLuaSource(newState(), time.Minute, main, string(driver), source)
 	if err != nil {
 		return err.Error()
 	}
@@ -144,7 +148,7 @@ func TestLanguageEdgeCases(t *testing.T) {
 			"nil s:1: function or expression too complex",
 		},
 	} {
-		if got, err := evaluateLuaSource(newState(), 1e7, c.source); err != nil || got != c.want {
+		if got, err := evaluateLuaSource(newState(), time.Minute, c.source); err != nil || got != c.want {
 			t.Errorf("%s: got %q, %v; want %q", c.name, got, err, c.want)
 		}
 	}
@@ -170,7 +174,7 @@ func TestTableKeepsValuesMovedBetweenArrayAndHash(t *testing.T) {
 			end
 			assert(next(model) == nil and next(t) == nil, "missing entry")
 		end`
-	if _, err := evaluateLuaSource(newState(), 1e9, source); err != nil {
+	if _, err := evaluateLuaSource(newState(), time.Minute, source); err != nil {
 		t.Error(err)
 	}
 }
@@ -178,17 +182,17 @@ func TestTableKeepsValuesMovedBetweenArrayAndHash(t *testing.T) {
 func TestScriptCannotCatchLimitErrors(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, want := range map[string]error{
-		`while true do end`:                                            ErrStepLimit,
-		`::again:: goto again`:                                         ErrStepLimit,
-		`local function f() return f() end f()`:                        ErrStepLimit,
-		`("a"):rep(1e4):match("a*a*a*a*b")`:                            ErrStepLimit,
-		`table.move({}, 1, 2e9, 1)`:                                    ErrStepLimit,
-		`table.insert({}, -2e9, 1)`:                                    ErrStepLimit,
-		big + `for i = 1, 1e4 do big:upper() end`:                      ErrStepLimit,
-		big + `for i = 1, 1e4 do big:find("y") end`:                    ErrStepLimit,
-		big + `for i = 1, 1e4 do tonumber(big) end`:                    ErrStepLimit,
-		big + `for i = 1, 1e4 do local _ = big < big end`:              ErrStepLimit,
-		big + `big:find("[" .. ("y"):rep(1e4) .. "x]*z")`:              ErrStepLimit,
+		`while true do end`:                                            ErrTimeLimit,
+		`::again:: goto again`:                                         ErrTimeLimit,
+		`local function f() return f() end f()`:                        ErrTimeLimit,
+		`("a"):rep(1e4):match("a*a*a*a*b")`:                            ErrTimeLimit,
+		`table.move({}, 1, 2e9, 1)`:                                    ErrTimeLimit,
+		`table.insert({}, -2e9, 1)`:                                    ErrTimeLimit,
+		big + `while true do big:upper() end`:                          ErrTimeLimit,
+		big + `while true do big:find("y") end`:                        ErrTimeLimit,
+		big + `while true do tonumber(big) end`:                        ErrTimeLimit,
+		big + `while true do local _ = big < big end`:                  ErrTimeLimit,
+		big + `big:find("[" .. ("y"):rep(1e4) .. "x]*z")`:              ErrTimeLimit,
 		`local s = "x" while true do s = s .. s end`:                   ErrMemoryLimit,
 		`("x"):rep(1e10)`:                                              ErrMemoryLimit,
 		`require("table.new")(2e9, 2e9)`:                               ErrMemoryLimit,
@@ -201,10 +205,14 @@ func TestScriptCannotCatchLimitErrors(t *testing.T) {
 		`local function f() ("x"):gsub(".", f) end f()`:                ErrNestingLimit,
 		`local function f() coroutine.wrap(f)() end f()`:               ErrNestingLimit,
 	} {
+		limit := time.Minute
+		if errors.Is(want, ErrTimeLimit) {
+			limit = time.Millisecond
+		}
 		for _, catch := range []string{
 			"pcall(f)", "xpcall(f, print)", "coroutine.resume(coroutine.create(f))", "load(f)",
 		} {
-			_, err := evaluateLuaSource(New(&fixedBudget{limit: 4 << 20}), 2e6,
+			_, err := evaluateLuaSource(New(&fixedBudget{limit: 4 << 20}), limit,
 				"local function f() "+source+" end "+catch)
 			if !errors.Is(err, want) {
 				t.Errorf("%s with %s: got %v, want %v", source, catch, err, want)
@@ -223,7 +231,7 @@ func TestGarbageDoesNotCountAgainstBudget(t *testing.T) {
 		`local cache = setmetatable({}, {__mode = "k"}) for i = 1, 1e5 do cache[{}] = i end`,
 		`local s = "" for i = 1, 2e5 do s = s .. "x" end`,
 	} {
-		if _, err := evaluateLuaSource(New(&fixedBudget{limit: 1 << 20}), 1e7, source); err != nil {
+		if _, err := evaluateLuaSource(New(&fixedBudget{limit: 1 << 20}), time.Minute, source); err != nil {
 			t.Errorf("%s: %v", source, err)
 		}
 	}
@@ -249,13 +257,13 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 		budget := &fixedBudget{limit: 64 << 20}
 		s := New(budget)
 		before := heapInUse()
-		if _, err := evaluateLuaSource(s, 1e9, `all = {} for i = 1, 2e4 do all[i] = `+object+` end`); err != nil {
+		if _, err := evaluateLuaSource(s, time.Minute, `all = {} for i = 1, 2e4 do all[i] = `+object+` end`); err != nil {
 			t.Fatal(object, err)
 		}
 		if heap := heapInUse() - before; budget.reserved < heap || budget.reserved > 3*heap {
 			t.Errorf("%s: reserved %d bytes for a heap of %d", object, budget.reserved, heap)
 		}
-		if _, err := evaluateLuaSource(s, 1e9, `all = nil collectgarbage()`); err != nil || budget.reserved > 100<<10 {
+		if _, err := evaluateLuaSource(s, time.Minute, `all = nil collectgarbage()`); err != nil || budget.reserved > 100<<10 {
 			t.Errorf("%s: %d bytes are still reserved (%v)", object, budget.reserved, err)
 		}
 		if s.Close(); budget.reserved != 0 {
@@ -267,7 +275,7 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 func TestGoPanicBecomesError(t *testing.T) {
 	s := newState()
 	s.registerLibrary(s.Globals(), NativeFuncsByName{"broken": func(*Thread) int { panic("bug") }})
-	if _, err := evaluateLuaSource(s, 1e6, `pcall(broken)`); !errors.Is(err, ErrInternal) {
+	if _, err := evaluateLuaSource(s, time.Minute, `pcall(broken)`); !errors.Is(err, ErrInternal) {
 		t.Errorf("got %v, want %v", err, ErrInternal)
 	}
 }
@@ -277,7 +285,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(programPrelude + "return o .. 1, o < o, ('%5.2f'):format(2)")
 	f.Add(`for i = 1, 3 do local x = {i, [[a]], "\x41\u{48}"} goto b ::b:: end return ("a=1"):gsub("(%w)=%b()", "%1")`)
 	f.Fuzz(func(t *testing.T, source string) {
-		if _, err := evaluateLuaSource(New(&fixedBudget{limit: 4 << 20}), 1e5, source); errors.Is(err, ErrInternal) {
+		if _, err := evaluateLuaSource(New(&fixedBudget{limit: 4 << 20}), time.Millisecond, source); errors.Is(err, ErrInternal) {
 			t.Error(err)
 		}
 	})

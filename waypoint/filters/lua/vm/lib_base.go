@@ -16,11 +16,9 @@ func (s *State) openBaseLibrary() {
 		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
 		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckArgPresent(1))) },
 		"rawequal": func(t *Thread) int {
-			t.addComparisonToCPUUsage(t.Arg(1))
 			return t.Return(Bool(rawEqual(t.CheckArgPresent(1), t.CheckArgPresent(2))))
 		},
 		"rawget": func(t *Thread) int {
-			t.addComparisonToCPUUsage(t.Arg(2))
 			return t.Return(t.CheckTable(1).Get(t.CheckArgPresent(2)))
 		},
 		"rawset": func(t *Thread) int {
@@ -167,7 +165,6 @@ func unpack(t *Thread) int {
 	if n > maxReturnValues {
 		t.Errorf("too many results to unpack")
 	}
-	t.ChargeExecutionSteps(n)
 	for i := range n {
 		t.Push(table.Get(Int(first + i)))
 	}
@@ -177,7 +174,7 @@ func unpack(t *Thread) int {
 func baseToNumber(t *Thread) int {
 	base := t.OptInt(2, 10)
 	if base == 10 {
-		if n, ok := t.toNumber(t.CheckArgPresent(1)); ok {
+		if n, ok := t.CheckArgPresent(1).Float(); ok {
 			return t.Return(NumberValue(n))
 		}
 		return t.Return(Value{})
@@ -186,7 +183,6 @@ func baseToNumber(t *Thread) int {
 	if base < 2 || base > 36 {
 		t.ArgError(2, "base out of range")
 	}
-	t.ChargeExecutionSteps(len(text))
 	text, _, _ = strings.Cut(text, "\x00") // LuaJIT reads a C string here.
 	digits, negative := strings.CutPrefix(strings.Trim(text, spaceChars), "-")
 	if !negative {
@@ -220,7 +216,6 @@ func (t *Thread) toString(v Value) Value {
 	if handler := t.metamethod(v, eventToString); !handler.IsNil() {
 		return t.Call(handler, v)
 	}
-	t.ChargeExecutionSteps(20)
 	switch v.Kind() {
 	case KindNil:
 		return t.String("nil")

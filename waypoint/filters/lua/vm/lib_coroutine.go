@@ -41,7 +41,6 @@ func coroutineLibrary() NativeFuncsByName {
 func newCoroutine(t *Thread) *Thread {
 	fn := t.checkArgKind(1, KindFunction)
 	t.chargeAllocation(threadSize)
-	t.ChargeExecutionSteps(50)
 	co := &Thread{State: t.State}
 	co.Push(fn)
 	return co
@@ -73,7 +72,6 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 		return 0, err
 	}
 	results := co.stack[co.stackTop-co.yieldedValueCount : co.stackTop]
-	t.ChargeExecutionSteps((len(args) + len(results)) / 4)
 	n := t.Return(results...)
 	co.stackTop -= n
 	return n, nil

@@ -48,7 +48,7 @@ func stringFormat(t *Thread) int {
 			return t.Return(out.finish())
 		}
 		c, length := parseFormatSpec(after)
-		t.ChargeExecutionSteps(20 + length)
+		t.CheckTime()
 		switch rest = after[length:]; {
 		case c.verb == '%' && length == 1:
 			out.write("%")
@@ -82,7 +82,6 @@ func (c formatSpec) writeArg(out *stringBuilder, arg int) {
 	case 'd', 'i', 'u', 'o', 'x', 'X':
 		c.writeInteger(out, t.CheckNumber(arg))
 	default:
-		t.ChargeExecutionSteps(50)
 		c.writeFloat(out, t.CheckNumber(arg))
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
-	"math/rand/v2"
 )
 
 func (s *State) newMathLibrary() *Table {
@@ -29,7 +28,7 @@ func (s *State) newMathLibrary() *Table {
 		"min": minMaxFunc(func(best, x float64) bool { return best < x }),
 		"max": minMaxFunc(func(best, x float64) bool { return best > x }),
 		"random": func(t *Thread) int {
-			r := rand.New(t.random).Float64()
+			r := t.random.next()
 			switch t.argCount {
 			case 0:
 			case 1:
@@ -41,7 +40,7 @@ func (s *State) newMathLibrary() *Table {
 			return t.Return(NumberValue(r))
 		},
 		"randomseed": func(t *Thread) int {
-			t.random.Seed(math.Float64bits(t.CheckNumber(1)), 1)
+			t.random.seed(t.CheckNumber(1))
 			return 0
 		},
 	}
@@ -59,7 +58,6 @@ func (s *State) newMathLibrary() *Table {
 		"ldexp": func(x, y float64) float64 { return math.Ldexp(x, toInt(y)) },
 	} {
 		library[name] = func(t *Thread) int {
-			t.ChargeExecutionSteps(20)
 			return t.Return(NumberValue(f(t.CheckNumber(1), t.CheckNumber(2))))
 		}
 	}
@@ -86,7 +84,6 @@ func log10(x float64) float64 {
 // returns true to keep the former.
 func minMaxFunc(keep func(best, x float64) bool) NativeFunc {
 	return func(t *Thread) int {
-		t.ChargeExecutionSteps(t.argCount)
 		best := t.CheckNumber(1)
 		for i := 2; i <= t.argCount; i++ {
 			if x := t.CheckNumber(i); !keep(best, x) {
@@ -116,7 +113,6 @@ func bitLibrary() NativeFuncsByName {
 	}
 	fold := func(f func(x, y uint32) uint32) NativeFunc {
 		return func(t *Thread) int {
-			t.ChargeExecutionSteps(t.argCount / 4)
 			v := checkUint32Arg(t, 1)
 			for i := 2; i <= t.argCount; i++ {
 				v = f(v, checkUint32Arg(t, i))
@@ -142,7 +138,6 @@ func bitLibrary() NativeFuncsByName {
 				format, digits = "%0*X", -digits
 			}
 			digits = min(digits, 254)
-			t.ChargeExecutionSteps(20)
 			text := fmt.Sprintf(format, digits, x)
 			return t.Return(t.String(text[len(text)-digits:]))
 		},

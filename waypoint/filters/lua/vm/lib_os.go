@@ -1,6 +1,8 @@
 package vm
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"os"
 	"strconv"
@@ -44,7 +46,7 @@ func osTime(t *Thread) int {
 	}
 	table := t.CheckTable(1).Value()
 	field := func(name string, fallback int) int {
-		n, ok := t.toNumber(t.indexWithMetamethods(table, t.String(name)))
+		n, ok := t.indexWithMetamethods(table, t.String(name)).Float()
 		switch {
 		case ok:
 			return toInt(n)
@@ -88,10 +90,28 @@ func osDate(t *Thread) int {
 			continue
 		}
 		i++
-		t.ChargeExecutionSteps(30)
-		b.write(formatTime(when, format[i]))
+		flags := i
+		for i+1 < len(format) && strings.IndexByte("-_0^EO", format[i]) >= 0 {
+			i++
+		}
+		b.write(applyTimeFlags(formatTime(when, format[i]), format[flags:i]))
 	}
 	return t.Return(b.finish())
+}
+
+// applyTimeFlags applies the GNU flags of a strftime conversion to its result.
+// The modifiers E and O have no effect in the C locale.
+func applyTimeFlags(text, flags string) string {
+	if strings.Contains(flags, "^") {
+		text = strings.ToUpper(text)
+	}
+	i := strings.LastIndexAny(flags, "-_0")
+	if i < 0 || strings.Trim(text, " 0123456789") != "" {
+		return text
+	}
+	digits := cmp.Or(strings.TrimLeft(text, " 0"), "0")
+	padding := map[byte]string{'_': " ", '0': "0"}[flags[i]]
+	return strings.Repeat(padding, len(text)-len(digits)) + digits
 }
 
 // timeLayouts maps the conversions of strftime in the C locale to Go layouts.
@@ -111,6 +131,12 @@ func formatTime(t time.Time, letter byte) string {
 		return twoDigits(t.Year() / 100)
 	case 'G':
 		return strconv.Itoa(year)
+	case 'g':
+		return twoDigits(year % 100)
+	case 'k':
+		return fmt.Sprintf("%2d", t.Hour())
+	case 'l':
+		return fmt.Sprintf("%2d", (t.Hour()+11)%12+1)
 	case 's':
 		return strconv.FormatInt(t.Unix(), 10)
 	case 'u':

@@ -10,7 +10,6 @@ func stringLibrary() NativeFuncsByName {
 	transform := func(change func([]byte)) NativeFunc {
 		return func(t *Thread) int {
 			text := t.CheckString(1)
-			t.ChargeExecutionSteps(len(text) / 4)
 			b := t.allocBytes(len(text))
 			copy(b, text)
 			change(b)
@@ -59,7 +58,6 @@ func stringByte(t *Thread) int {
 	if len(text) > maxReturnValues {
 		t.Errorf("string slice too long")
 	}
-	t.ChargeExecutionSteps(len(text))
 	for i := range len(text) {
 		t.Push(Int(int(text[i])))
 	}
@@ -67,7 +65,6 @@ func stringByte(t *Thread) int {
 }
 
 func stringChar(t *Thread) int {
-	t.ChargeExecutionSteps(t.argCount)
 	b := make([]byte, t.argCount)
 	for i := range b {
 		c := t.CheckInt(i + 1)
@@ -102,15 +99,11 @@ func stringFind(t *Thread, positions bool) int {
 	}
 	from, end := max(from-1, 0), noMatch
 	p := patternMatcher{thread: t, text: text}
-	t.ChargeExecutionSteps(len(pattern) / 8)
 	switch {
 	case from > len(text):
 	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecialChars)):
 		if i := strings.Index(text[from:], pattern); i >= 0 {
-			t.ChargeStepsForBytes(i)
 			from, end = from+i, from+i+len(pattern)
-		} else {
-			t.ChargeStepsForBytes(len(text) - from)
 		}
 	default:
 		var anchored bool

@@ -15,7 +15,6 @@ func tableLibrary() NativeFuncsByName {
 		},
 		"maxn": func(t *Thread) int {
 			table := t.CheckTable(1)
-			t.ChargeExecutionSteps(len(table.hashEntries))
 			n := float64(table.Len())
 			for _, e := range table.hashEntries {
 				if e.key.isNumber() && !e.value.IsNil() {
@@ -69,11 +68,10 @@ func tableInsert(t *Thread) int {
 		t.Append(table, table.array[n-1])
 	}
 	if position >= 1 && position <= n && table.Len() > n {
-		t.ChargeStepsForBytes((n - position) * valueSize / 4)
 		copy(table.array[position:n], table.array[position-1:])
 	} else { // The keys are not all in the array.
 		for i := n; i >= position; i-- {
-			t.ChargeExecutionSteps(4)
+			t.CheckTime()
 			t.RawSet(table, Int(i+1), table.Get(Int(i)))
 		}
 	}
@@ -89,7 +87,6 @@ func tableRemove(t *Thread) int {
 		return 0
 	}
 	removed := table.array[position-1]
-	t.ChargeStepsForBytes((n - position) * valueSize / 4)
 	copy(table.array[position-1:], table.array[position:])
 	t.RawSet(table, Int(n), Value{})
 	return t.Return(removed)
@@ -123,7 +120,7 @@ func tableMove(t *Thread) int {
 		if backward {
 			offset = last - first - i
 		}
-		t.ChargeExecutionSteps(4)
+		t.CheckTime()
 		t.RawSet(to, Int(at+offset), from.Get(Int(first+offset)))
 	}
 	return t.Return(to.Value())
@@ -158,7 +155,7 @@ func (s tableSorter) swap(i, j int) {
 
 func (s tableSorter) less(a, b Value) bool {
 	if s.lessFunc.IsNil() {
-		s.t.ChargeExecutionSteps(4)
+		s.t.CheckTime()
 		return s.t.less(a, b)
 	}
 	return s.t.Call(s.lessFunc, a, b).Truthy()

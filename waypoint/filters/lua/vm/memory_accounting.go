@@ -134,7 +134,6 @@ func (s *State) measureReachableMemory() {
 		s.reusableHeapWalkStack = nil
 	}
 	s.reachableBytes, s.usedBytes, s.bytesAllocatedByClosedThreads = w.reachableBytes, w.reachableBytes, 0
-	s.remainingSteps -= w.visitedCount / 4
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
@@ -144,7 +143,6 @@ type heapWalker struct {
 	grayObjects       []Value // marked objects whose references have not been followed
 	weakTables        []*Table
 	reachableBytes    int
-	visitedCount      int
 }
 
 // gcMarkOf returns a pointer to the field in which a [heapWalker] marks v as
@@ -167,7 +165,6 @@ func gcMarkOf(v Value) *uint32 {
 }
 
 func (w *heapWalker) markValue(v Value) {
-	w.visitedCount++
 	if s := v.asLuaString(); s != nil {
 		if s.gcMark != w.markEpoch {
 			s.gcMark = w.markEpoch
@@ -327,7 +324,7 @@ func (b *stringBuilder) write(text string) {
 		b.thread.scratchMemoryBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
-	b.thread.ChargeExecutionSteps(1 + len(text)/bytesCountedAsOneInstruction)
+	b.thread.CheckTime()
 	b.bytes = append(b.bytes, text...)
 }
 

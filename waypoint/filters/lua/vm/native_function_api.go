@@ -70,7 +70,8 @@ func (t *Thread) CheckNumber(i int) float64 {
 	if v.isNumber() {
 		return v.float()
 	}
-	n, ok := t.toNumber(v)
+	t.CheckTime() // many arguments can be the same long string
+	n, ok := v.Float()
 	if !ok {
 		t.ArgTypeError(i, "number")
 	}
@@ -97,15 +98,6 @@ func (t *Thread) checkArgKind(i int, k Kind) Value {
 		t.ArgTypeError(i, k.String())
 	}
 	return v
-}
-
-// toNumber converts v to a number like [Value.Float]. If v is a string, the
-// cost of parsing it counts against the script's limit on execution steps.
-func (t *Thread) toNumber(v Value) (float64, bool) {
-	if s := v.asLuaString(); s != nil {
-		t.ChargeExecutionSteps(10 + len(s.text))
-	}
-	return v.Float()
 }
 
 // ArgTypeError raises the error for an argument of the wrong type.

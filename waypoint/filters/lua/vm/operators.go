@@ -97,7 +97,6 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 // reaches an __index metamethod that is a function, handler is that function.
 // The caller must then call handler(v, key).
 func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
-	t.addComparisonToCPUUsage(key)
 	operand := 0
 	for range maxIndexMetamethodChain {
 		table := object.Table()
@@ -106,7 +105,7 @@ func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 				return v, Value{}
 			}
 		}
-		t.remainingSteps -= 2
+		t.CheckTime()
 		switch handler = t.metamethod(object, eventIndex); {
 		case handler.function() != nil:
 			return object, handler
@@ -149,7 +148,7 @@ func (t *Thread) indexWithMetamethods(object, key Value) Value {
 func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexMetamethodChain {
-		t.remainingSteps -= 2
+		t.CheckTime()
 		table, handler := object.Table(), t.metamethod(object, eventNewIndex)
 		switch {
 		case table != nil && (handler.IsNil() || !table.Get(key).IsNil()):
@@ -158,7 +157,6 @@ func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.addComparisonToCPUUsage(key)
 			t.startMetamethod(returnValueDestination{}, handler, object, key, v)
 			return false
 		}
@@ -176,7 +174,6 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	} else if key.isNumber() && !rawEqual(key, key) {
 		t.runtimeError("table index is NaN")
 	}
-	t.addComparisonToCPUUsage(key)
 	t.RawSet(table, key, v)
 }
 
@@ -184,8 +181,8 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 // stores the result in the stack slot dst. It converts numeric strings or
 // starts a metamethod call.
 func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
-	a, xOK := t.toNumber(x)
-	b, yOK := t.toNumber(y)
+	a, xOK := x.Float()
+	b, yOK := y.Float()
 	if xOK && yOK {
 		t.stack[dst] = NumberValue(applyArithmetic(op, a, b))
 		return
@@ -228,7 +225,6 @@ func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
-		t.ChargeStepsForBytes(min(len(a.text), len(b.text)))
 		switch op {
 		case opEqual:
 			return a.text == b.text, true
@@ -281,7 +277,6 @@ func (t *Thread) less(x, y Value) bool {
 		return x.float() < y.float()
 	}
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
-		t.addComparisonToCPUUsage(x)
 		return a.text < b.text
 	}
 	handler := t.metamethodOfEitherOperand(x, y, eventLess)
@@ -354,12 +349,10 @@ func (s *State) joinStrings(parts []Value) Value {
 	size := 0
 	for i, v := range parts {
 		if v.isNumber() {
-			s.ChargeExecutionSteps(20)
 			parts[i] = s.String(formatNumber(v.float()))
 		}
 		size += len(parts[i].asLuaString().text)
 	}
-	s.ChargeExecutionSteps(10)
 	var small [minStringLenToOverallocate]byte
 	if size < len(small) {
 		n := 0
@@ -371,7 +364,6 @@ func (s *State) joinStrings(parts []Value) Value {
 	b := s.lastConcatResultBuffer
 	if first := parts[0].asLuaString(); first == s.lastConcatResult && size <= cap(b) {
 		s.chargeAllocation(stringSize + size - len(b))
-		s.ChargeStepsForBytes(size - len(b))
 		parts = parts[1:]
 	} else if len(first.text) > size/2 {
 		b = s.allocBytes(size + size/4)[:0]

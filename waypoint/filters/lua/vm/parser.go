@@ -37,7 +37,7 @@ func (p *parser) reportUndeclaredReference(name string) {
 
 func (p *parser) chargeSyntaxNodeCost() {
 	p.thread.ChargeTemporaryMemory(estimatedBytesPerASTNode)
-	p.thread.ChargeExecutionSteps(50)
+	p.thread.CheckTime()
 }
 
 func (p *parser) newExpr(e expr) *expr {
@@ -114,7 +114,7 @@ func (p *parser) declareLocals(list ...*variable) {
 }
 
 func (p *parser) resolveName(name string) *expr {
-	p.thread.ChargeExecutionSteps(len(p.visibleVariables) / 4)
+	p.thread.CheckTime()
 	for _, v := range slices.Backward(p.visibleVariables) {
 		if v.name == name {
 			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.functionBeingParsed

@@ -4,15 +4,13 @@ import "strings"
 
 // A patternMatcher matches a Lua pattern against a string (Lua 5.1 manual,
 // section 5.4.1, plus %f and %g). Backtracking counts against the script's
-// limit on execution steps, so a pattern that takes exponential time aborts the
-// script.
+// time limit, so a pattern that takes exponential time aborts the script.
 type patternMatcher struct {
-	thread                 *Thread
-	text, pattern          string
-	recursionDepth         int
-	captureCount           int // how many captures have been opened
-	pendingComparisonCount int // comparisons that have not been charged yet
-	captures               [maxCaptures]captureSpan
+	thread         *Thread
+	text, pattern  string
+	recursionDepth int
+	captureCount   int // how many captures have been opened
+	captures       [maxCaptures]captureSpan
 }
 
 // These limits are the same as in LuaJIT. Exceeding them raises an error that
@@ -56,7 +54,7 @@ func (p *patternMatcher) match(s, i int) int {
 
 func (p *patternMatcher) matchItems(s, i int) int {
 	for s != noMatch && i < len(p.pattern) {
-		p.addComparisonsToCPUUsage(2)
+		p.thread.CheckTime()
 		switch rest := p.pattern[i:]; {
 		case strings.HasPrefix(rest, "()"):
 			return p.openCapture(s, i+2, capturePosition)
@@ -74,7 +72,6 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			continue
 		}
 		next := p.charClassEndIndex(i)
-		p.addComparisonsToCPUUsage((next - i) / 4)
 		class, repeat := p.pattern[i:next], byte(0)
 		if next < len(p.pattern) {
 			repeat = p.pattern[next]
@@ -105,7 +102,7 @@ func (p *patternMatcher) matchItems(s, i int) int {
 func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool) int {
 	end := s
 	for p.matchesClassAt(end, class) {
-		p.addComparisonsToCPUUsage(1 + len(class)/4)
+		p.thread.CheckTime()
 		end++
 	}
 	if atLeastOne {
@@ -125,7 +122,7 @@ func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool
 // where the whole match ends, or noMatch.
 func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
-		p.addComparisonsToCPUUsage(1 + len(class)/4)
+		p.thread.CheckTime()
 		if all := p.match(s, i); all != noMatch || !p.matchesClassAt(s, class) {
 			return all
 		}
@@ -186,7 +183,6 @@ func (p *patternMatcher) matchSpecialEscape(s, i int) (end, next int) {
 		p.thread.Errorf("invalid capture index")
 	}
 	again := p.text[p.captures[k].from:p.captures[k].to]
-	p.addComparisonsToCPUUsage(len(again) / 16)
 	if !strings.HasPrefix(p.text[s:], again) {
 		return noMatch, i + 2
 	}
@@ -207,7 +203,6 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 		return noMatch
 	}
 	for depth, end := 1, s+1; end < len(p.text); end++ {
-		p.addComparisonsToCPUUsage(1)
 		switch p.text[end] {
 		case closes:
 			if depth--; depth == 0 {
@@ -345,14 +340,6 @@ func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	return n
 }
 
-// addComparisonsToCPUUsage counts n character comparisons against the running
-// script's limit on execution steps. Two comparisons cost one step.
-func (p *patternMatcher) addComparisonsToCPUUsage(n int) {
-	p.pendingComparisonCount += n
-	p.thread.ChargeExecutionSteps(p.pendingComparisonCount / 2)
-	p.pendingComparisonCount %= 2
-}
-
 // search finds the first match at or after position s, or only at s if anchored
 // is true. end is noMatch if there is no match.
 func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
@@ -361,10 +348,8 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 		if literal >= 0 && !anchored {
 			skip := strings.IndexByte(p.text[s:], byte(literal))
 			if skip < 0 {
-				p.thread.ChargeStepsForBytes(len(p.text) - s)
 				break
 			}
-			p.thread.ChargeStepsForBytes(skip)
 			s += skip
 		}
 		if end = p.matchAt(s); end != noMatch || anchored {

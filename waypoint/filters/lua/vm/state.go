@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"time"
 )
 
 // These errors abort a running Lua script. The script cannot catch them with
 // pcall.
 var (
-	ErrStepLimit    = errors.New("the script exceeded its limit of execution steps")
+	ErrTimeLimit    = errors.New("the script exceeded its limit of CPU time")
 	ErrMemoryLimit  = errors.New("the script exceeded the available memory")
 	ErrNestingLimit = errors.New("the script nested coroutines or library callbacks too deeply")
 	ErrInternal     = errors.New("internal error in the Lua interpreter")
@@ -57,8 +58,10 @@ func AbortScript(reason error) { panic(&Error{AbortReason: reason}) }
 // or any of its values. Another thread can run only when the current one yields
 // or calls [Thread.RunWithStateUnlocked].
 type State struct {
-	sync.Mutex
+	// Locker is the state's lock. It may be replaced before its first use.
+	sync.Locker
 	memoryUsageTracker
+	stopwatch
 
 	// Registry keeps alive the values that only the host refers to.
 	Registry *Table
@@ -69,12 +72,11 @@ type State struct {
 	typeMetatables  [kindUpvalueCell]*Table // the metatables that all values of a type share
 	metamethodNames [metaEventCount]Value   // the names of metamethods
 	oneByteStrings  [256]*luaString         // strings of one byte
-	random          *rand.PCG
+	random          tausworthe
 
 	// These fields belong to the task that is running.
-	runningThread  *Thread // nil if no task is running
-	remainingSteps int     // steps that the task has left
-	goStackDepth   int     // how many interpreter loops are on the Go stack
+	runningThread *Thread // nil if no task is running
+	goStackDepth  int     // how many interpreter loops are on the Go stack
 
 	openTopLevelThreads   *Thread // the list of open tasks
 	reusableRootThread    *Thread // a closed task, for reuse
@@ -90,9 +92,9 @@ type State struct {
 // interpreter's memory counts against budget, but only from the time that it
 // first runs Lua code on a thread.
 func New(budget Budget) *State {
-	s := &State{
-		memoryUsageTracker: memoryUsageTracker{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64()),
-	}
+	s := &State{Locker: new(sync.Mutex), memoryUsageTracker: memoryUsageTracker{budget: budget}}
+	s.tick.Store(true) // the first check starts the timer
+	s.random.seed(rand.Float64())
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
 	for e := range metaEventCount {
 		s.metamethodNames[e] = s.String(e.String())
@@ -107,35 +109,6 @@ func (s *State) Globals() *Table { return s.globals }
 // Close returns all memory that the Lua state has reserved to its [Budget]. All
 // threads created with [State.NewRootThread] must already be closed.
 func (s *State) Close() { s.trySetReservedMemory(0) }
-
-// bytesCountedAsOneInstruction is the number of bytes that can be copied or
-// compared in about the time of one instruction.
-const bytesCountedAsOneInstruction = 32
-
-// ChargeExecutionSteps counts n execution steps against the running script's
-// step limit, which bounds its CPU time. It aborts the script if the limit is
-// exceeded.
-func (s *State) ChargeExecutionSteps(n int) {
-	if s.remainingSteps -= n; s.remainingSteps < 0 && s.runningThread != nil {
-		AbortScript(ErrStepLimit)
-	}
-}
-
-// ChargeStepsForBytes counts the cost of copying or comparing n bytes against
-// the running script's limit on execution steps.
-func (s *State) ChargeStepsForBytes(n int) { s.ChargeExecutionSteps(n / bytesCountedAsOneInstruction) }
-
-// addComparisonToCPUUsage counts the cost of comparing v with another value
-// against the running script's limit on execution steps.
-func (s *State) addComparisonToCPUUsage(v Value) {
-	if o := v.asLuaString(); o != nil {
-		s.ChargeStepsForBytes(len(o.text))
-	}
-}
-
-// RaiseInstructionLimit raises the running script's limit on execution steps by
-// n.
-func (s *State) RaiseInstructionLimit(n int) { s.remainingSteps += n }
 
 // NewRootThread returns a top-level Lua thread, on which Go code can run a Lua
 // function by calling [Thread.Resume]. The argument host is an arbitrary value
@@ -165,17 +138,18 @@ func (t *Thread) HostData() any { return t.rootThread.hostData }
 func (t *Thread) IsRootThread() bool { return t.rootThread == t }
 
 // Resume runs the top-level Lua thread t until it yields, returns or fails, and
-// reports whether it yielded. The argument steps is the CPU limit, in execution
-// steps. A non-nil error is always an [*Error].
+// reports whether it yielded. limit is the CPU time that the thread may use. A
+// non-nil error is always an [*Error].
 //
 // The function push supplies the input. On the first call, it must push the Lua
 // function to run and its arguments. On later calls, it must push the values
 // that the pending yield returns.
-func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
+func (t *Thread) Resume(limit time.Duration, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
-	s.remainingSteps, s.goStackDepth = steps, 0
+	s.remainingTime, s.goStackDepth = limit, 0
 	t.allocatedBytes -= s.totalAllocatedBytes
 	err := t.resume(func() { push(t) })
+	s.stopMeasuring()
 	t.allocatedBytes += s.totalAllocatedBytes
 	if err != nil {
 		if err.AbortReason != nil && err.position == "" {
@@ -190,13 +164,16 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 // threads can use the state. f must not use the state or its values.
 func (t *Thread) RunWithStateUnlocked(f func()) {
 	s := t.State
-	steps, depth := s.remainingSteps, s.goStackDepth
+	remaining, depth := s.remainingTime-s.stopMeasuring()-waitCost, s.goStackDepth
+	if remaining < 0 {
+		AbortScript(ErrTimeLimit)
+	}
 	t.rootThread.allocatedBytes += s.totalAllocatedBytes
 	s.runningThread = nil
 	s.Unlock()
 	defer func() {
 		s.Lock()
-		s.runningThread, s.remainingSteps, s.goStackDepth = t, steps, depth
+		s.runningThread, s.remainingTime, s.goStackDepth = t, remaining, depth
 		t.rootThread.allocatedBytes -= s.totalAllocatedBytes
 	}()
 	f()

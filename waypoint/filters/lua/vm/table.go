@@ -38,7 +38,6 @@ const maxLinearSearchEntries = 8
 // elements and other entries.
 func (s *State) NewTable(array, entries int) *Table {
 	s.chargeAllocation(tableSize + array*valueSize + hashPartBytes(entries))
-	s.ChargeStepsForBytes(array*valueSize + entries*tableEntrySize)
 	t := &Table{}
 	if array > 0 {
 		t.array = make([]Value, 0, array)
@@ -123,7 +122,6 @@ func (t *Thread) NextTableEntry(table *Table, key Value) (next, value Value) {
 	if i, ok := arrayIndex(key, len(table.array)); ok {
 		position = i + 1
 	} else if !key.IsNil() {
-		t.addComparisonToCPUUsage(key)
 		i := table.findEntry(key, hashOf(key))
 		// The array shrinks when a traversal removes its last element.
 		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {
@@ -135,13 +133,11 @@ func (t *Thread) NextTableEntry(table *Table, key Value) (next, value Value) {
 		if v := table.array[position]; !v.IsNil() {
 			return Int(position + 1), v
 		}
-		t.remainingSteps--
 	}
 	for i := position - len(table.array); i < len(table.hashEntries); i++ {
 		if e := &table.hashEntries[i]; !e.value.IsNil() {
 			return e.key, e.value
 		}
-		t.remainingSteps--
 	}
 	return Value{}, Value{}
 }
@@ -210,7 +206,6 @@ func (s *State) setTableLiteralItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
 	}
-	s.ChargeExecutionSteps(len(values))
 	for i, v := range values {
 		s.setTableLiteralItem(t, first+i, v)
 	}

@@ -212,7 +212,6 @@ func (s *State) newShortString(text string) *luaString {
 // the script's memory limit.
 func (s *State) allocBytes(n int) []byte {
 	s.chargeAllocation(stringSize + n)
-	s.ChargeStepsForBytes(n)
 	return make([]byte, n)
 }
 
