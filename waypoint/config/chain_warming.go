@@ -8,9 +8,10 @@ import (
 )
 
 // A filter chain is warming while it waits for an extension config (ECDS), a
-// route configuration (RDS) or a Wasm module. The previous version of the chain
-// keeps serving meanwhile, and all other chains are updated immediately. When
-// the wait times out, the new version takes effect and fails closed.
+// route configuration (RDS) or the module of a new Wasm plugin. The previous
+// version of the chain keeps serving meanwhile, and all other chains are updated
+// immediately. When the wait times out, the new version takes effect and fails
+// closed. For updates of a running plugin, see plugin_warming.go.
 
 const (
 	// resourceWaitTimeout limits the wait for a resource from istiod, which

@@ -21,6 +21,9 @@ import (
 type compiledResourceCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
+	// loadedExtensions holds, by ECDS name, the newest version of each HTTP
+	// filter that has finished loading.
+	loadedExtensions map[string]extensionVersion
 	// internalListenersByName of the last compilation.
 	previousInternalListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
@@ -44,6 +47,7 @@ func newCompileCache() compiledResourceCache {
 		internalListenerClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
 		clustersWithIssuesToReport: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
 		clustersByEDSName: map[string][]string{}, previousEDSSubscriptions: map[string]bool{},
+		loadedExtensions: map[string]extensionVersion{},
 	}
 }
 

@@ -116,6 +116,7 @@ func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNa
 	g := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
+		c.pruneExtensions()
 	}
 	g.classifyInternalListeners()
 	p := &compiled.Config{

@@ -67,6 +67,7 @@ func accessControlRoleOfFilterType(configType string) filterEffectOnAuthorizatio
 		"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit",
 		"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit",
 		"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy",
+		"envoy.extensions.filters.network.wasm.v3.Wasm", // TCP plugins never run
 		"envoy.tcp.metadataexchange.config.MetadataExchange",
 		"io.istio.http.peer_metadata.Config",
 		"stats.PluginConfig":
@@ -115,6 +116,15 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessCo
 	}
 	copy(entry.configHash[:], h.Sum(nil))
 	return entry
+}
+
+const typeWasmFilter = "envoy.extensions.filters.http.wasm.v3.Wasm"
+
+// hashPluginName returns the hash for a Wasm plugin or Go filter that ECDS
+// delivers under name. All versions of a plugin have the same hash, so an update
+// keeps in-flight requests, as in Envoy. Adding a plugin still drains them.
+func hashPluginName(name string) recheck.FilterConfigHash {
+	return recheck.FilterConfigHash(computeDigest([]byte("plugin " + name)))
 }
 
 // appendToAccessControlList adds the filter that e describes to p. After a

@@ -10,9 +10,9 @@
 //
 // Only the first Config waits until it is complete, because the pod is not
 // ready before then. Later Configs take effect immediately. A filter chain that
-// waits for a resource keeps its previous version (see package config), and a
-// request for a cluster that has no endpoints yet waits for them (see package
-// cluster).
+// waits for a resource keeps its previous version, and so does a plugin whose
+// next version is loading (see package config). A request for a cluster that has
+// no endpoints yet waits for them (see package cluster).
 package push
 
 import (

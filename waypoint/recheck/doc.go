@@ -10,6 +10,7 @@
 //     attributes that the request had at the policy's position in the chain. If
 //     it denies the request, the result is [Deny].
 //   - If any other filter that can reject a request was added or changed, its
-//     decision is unknown, and the result is [Drain].
+//     decision is unknown, and the result is [Drain]. As in Envoy, a new
+//     version of an existing plugin does not count as a change.
 //   - In all other cases the result is [Keep].
 package recheck

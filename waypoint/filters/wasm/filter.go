@@ -7,11 +7,11 @@
 // compiled into the binary instead (package extension).
 //
 // Modules are fetched, compiled and started in the background. Meanwhile, the
-// filter reports a [filter.AwaitedResource], and its chain keeps its previous
-// version. If a plugin cannot be loaded or traps, its failure policy applies.
-// If it exceeds one of the proxy's limits, the request fails regardless of the
-// policy. Network plugins do not run, and reject connections unless they are
-// FAIL_OPEN.
+// filter reports a [filter.AwaitedResource], and package config keeps the
+// previous version of the plugin. If a plugin cannot be loaded or traps, its
+// failure policy applies. If it exceeds one of the proxy's limits, the request
+// fails regardless of the policy. Network plugins do not run, and reject
+// connections unless they are FAIL_OPEN.
 //
 // The filter responds with 503 and the details wasm_fail_stream,
 // wasm_close_stream or overload. It writes the counters wasm.failed and
@@ -22,12 +22,15 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
 	fromprogram "github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
@@ -63,6 +66,9 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 			if errors.As(err, &waitErr) {
 				a.moduleStillLoading = waitErr.awaitedResource
 			}
+			if h.isRateLimit(c.GetConfig()) { // valid or not, it must not drain requests
+				return filter.NonAuthzHTTPFilter{HTTPFilter: a}, nil
+			}
 			return a, nil
 		},
 	}
@@ -75,11 +81,12 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	if builtIn, ok := compiledInExtensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
 	}
-	config, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
+	config, err := marshalWithoutAgentEnv(c)
 	if err != nil {
 		return nil, err
 	}
-	key := name + "\x00" + string(config)
+	startupKey := name + "\x00" + string(config)
+	key := startupKey + "\x00" + reloadVersion(c.GetVmConfig())
 	// A running plugin no longer depends on its file or registry.
 	if f := h.runningPluginCache.Lookup(key); f != nil {
 		return f, nil
@@ -104,7 +111,7 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(pluginStartupKey{key, got.module}, pluginDisplayName(name, c),
+	f, err := h.startFilter(pluginStartupKey{startupKey, got.module}, pluginDisplayName(name, c),
 		func(s *pluginStartupState) (filter.HTTPFilter, error) {
 			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
@@ -127,6 +134,21 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 		waitErr.awaitedResource.IsDoneLoading = func() bool { return over() || pending.IsDoneLoading() }
 	}
 	return nil, err
+}
+
+// marshalWithoutAgentEnv serializes c without the environment variables for
+// Istio's agent. Plugins cannot read them, so a change of the pull secret or the
+// resource version does not restart a plugin.
+func marshalWithoutAgentEnv(c *wasmv3.PluginConfig) ([]byte, error) {
+	c = proto.CloneOf(c)
+	if vm := c.GetVmConfig(); vm != nil {
+		env := cmp.Or(vm.GetEnvironmentVariables(), &wasmv3.EnvironmentVariables{})
+		maps.DeleteFunc(env.KeyValues, func(key, _ string) bool {
+			return strings.HasPrefix(key, istioAgentEnvVarPrefix)
+		})
+		vm.EnvironmentVariables = env
+	}
+	return proto.MarshalOptions{Deterministic: true}.Marshal(c)
 }
 
 // httpFilter is the HTTP filter that runs a plugin. Filter chains with the same
@@ -178,8 +200,9 @@ func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool)
 func (h *pluginManager) compileExtension(
 	name, extension string, plugin *wasmv3.PluginConfig,
 ) (filter.HTTPFilter, error) {
+	// Without a pluginConfig, istiod sends an Any that has no type.
 	config := &wrapperspb.StringValue{}
-	if c := plugin.GetConfiguration(); c != nil {
+	if c := plugin.GetConfiguration(); proto.Size(c) > 0 {
 		if err := c.UnmarshalTo(config); err != nil {
 			return nil, fmt.Errorf("configuration: %w", err)
 		}
@@ -204,7 +227,7 @@ func (h *pluginManager) compileExtension(
 		}
 		names = append(names, e.Name())
 	}
-	if h.RateLimits != nil && extension == callerlimit.Name {
+	if h.isRateLimit(plugin) {
 		f, err := fromprogram.New(name, extension, h.RateLimits.NewExtensionForPlugin(pluginDisplayName(name, plugin)),
 			[]byte(config.GetValue()), h.Log)
 		if err != nil {
@@ -216,6 +239,13 @@ func (h *pluginManager) compileExtension(
 		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
 	}
 	return nil, fmt.Errorf("unknown extension %q: this binary includes %s", extension, strings.Join(names, ", "))
+}
+
+// isRateLimit reports whether plugin selects the built-in rate limit filter.
+func (h *pluginManager) isRateLimit(plugin *wasmv3.PluginConfig) bool {
+	name, ok := compiledInExtensionName(plugin)
+	return ok && name == callerlimit.Name && h.RateLimits != nil &&
+		!slices.ContainsFunc(h.Extensions, func(e extend.Extension) bool { return e.Name() == name })
 }
 
 // NewNetworkFilterCompiler returns the compiler for Envoy's Wasm network

@@ -24,8 +24,7 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// A module is a compiled Wasm module. All plugins with the same source share
-// it.
+// A module is a compiled Wasm module. All plugins with the same code share it.
 type module struct {
 	runtime        wazero.Runtime
 	compiledModule wazero.CompiledModule
@@ -123,6 +122,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 // A moduleLoadState holds the progress and the result of fetching and compiling
 // a Wasm module.
 type moduleLoadState struct {
+	source        string                     // the key in pluginManager.loadedModules
 	result        atomic.Pointer[loadResult] // nil until the first attempt ends
 	resultVersion atomic.Int32               // incremented when result changes
 }
@@ -138,6 +138,9 @@ const (
 	minRetryDelay = 10 * time.Second
 	maxRetryDelay = 10 * time.Minute
 )
+
+// noChecksum is istiod's value for the checksum of a module that has none.
+const noChecksum = "nil"
 
 // moduleSource finds a Wasm plugin's code from its VM configuration. For a
 // remote module, it returns the download location. For an inline module or a
@@ -162,7 +165,7 @@ func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, 
 		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
 		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
 	}
-	if s.SHA256 == "nil" { // istiod's value for no checksum
+	if s.SHA256 == noChecksum {
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
@@ -203,35 +206,63 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	return out, err
 }
 
-// loadModule returns the [cachedModuleRef] that tracks the fetching and
-// compiling of a module, and starts that work in the background if necessary. A
-// module is fetched only once, unless its pull policy is Always and the
-// WasmPlugin has changed. name identifies the plugin in the log.
+// reloadVersion returns the plugin's resource version if each change of the
+// resource loads the module again, and "" otherwise.
+func reloadVersion(c *wasmv3.VmConfig) string {
+	env := c.GetEnvironmentVariables().GetKeyValues()
+	if remote := c.GetCode().GetRemote(); remote != nil {
+		url, policy := remote.GetHttpUri().GetUri(), env[istioAgentEnvVarPrefix+"WASM_IMAGE_PULL_POLICY"]
+		image := strings.HasPrefix(url, "oci:")
+		// As in Istio, the default is IfNotPresent, except for images tagged
+		// "latest".
+		always := policy == "Always" || policy != "IfNotPresent" && image && strings.HasSuffix(url, ":latest")
+		pinned := cmp.Or(remote.GetSha256(), noChecksum) != noChecksum || image && strings.Contains(url, "@sha256:")
+		if !always || pinned {
+			return ""
+		}
+	}
+	return env[istioAgentEnvVarPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
+}
+
+// loadModule returns the state that tracks the fetching and compiling of a
+// module, and starts that work in the background if necessary. A module is
+// fetched only once, unless its pull policy is Always and the WasmPlugin has
+// changed. name identifies the plugin in the log.
 func (h *pluginManager) loadModule(
 	name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig,
 ) *moduleLoadState {
-	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
-	// The registry may respond differently to another secret.
-	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv]
-	policy := env[istioAgentEnvVarPrefix+"WASM_IMAGE_PULL_POLICY"]
-	// As in Istio, the default is IfNotPresent, except for images tagged
-	// "latest".
-	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
-	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
-		key += "\n" + env[istioAgentEnvVarPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
+	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:])
+	if inline == nil {
+		key += "\n" + reloadVersion(c)
 	}
-	l, _ := h.moduleFetchesBySource.GetOrCreate(key, func() (*moduleLoadState, error) {
-		l := &moduleLoadState{}
+	// As in Istio's agent, a module that is present needs no pull secret.
+	if l := h.loadedModules.Lookup(key); l != nil {
+		return l
+	}
+	// The registry may respond differently to another secret.
+	secret := c.GetEnvironmentVariables().GetKeyValues()[pullSecretEnv]
+	l, _ := h.moduleFetchesBySource.GetOrCreate(key+"\n"+secret, func() (*moduleLoadState, error) {
+		l := &moduleLoadState{source: key}
 		go h.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
 	})
 	return l
 }
 
-// fetchWithRetry fetches and compiles a module and stores the result in the
-// given cachedModuleRef. After a failure it retries with backoff, until the
-// cachedModuleRef is no longer referenced.
+// compileOnce compiles a module, unless one with the same bytes is in use. A
+// plugin therefore keeps running if its image is pulled again and is unchanged.
+func (h *pluginManager) compileOnce(bytes []byte) (*module, error) {
+	sum := sha256.Sum256(bytes)
+	if m := h.modulesByContent.Lookup(sum); m != nil {
+		return m, nil
+	}
+	m, err := compileWithinMemoryLimit(h.memory, bytes)
+	return h.modulesByContent.GetOrCreate(sum, func() (*module, error) { return m, err })
+}
+
+// fetchWithRetry fetches and compiles a module and stores the result in to.
+// After a failure it retries with backoff, until to is no longer referenced.
 func (h *pluginManager) fetchWithRetry(
 	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleLoadState],
 ) {
@@ -244,7 +275,7 @@ func (h *pluginManager) fetchWithRetry(
 		}
 		got := &loadResult{err: addSizeLimitHint(err)}
 		if err == nil {
-			if got.module, got.err = compileWithinMemoryLimit(h.memory, bytes); isOutOfMemory(got.err) {
+			if got.module, got.err = h.compileOnce(bytes); isOutOfMemory(got.err) {
 				garbageCollectUnusedPlugins()
 			}
 		}
@@ -260,6 +291,7 @@ func (h *pluginManager) fetchWithRetry(
 			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url",
 				fetch.RedactURLCredentials(s.URL), "bytes",
 				len(bytes), "took", time.Since(began).Round(time.Millisecond))
+			_, _ = h.loadedModules.GetOrCreate(l.source, func() (*moduleLoadState, error) { return l, nil })
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
 			l.resultVersion.Add(1)

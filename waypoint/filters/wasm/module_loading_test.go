@@ -194,10 +194,12 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 		{"http://" + host + "/a.wasm", "", false}, {"http://" + host + "/a.wasm", "Always", true},
 		{"oci://" + host + "/a:1", "", false}, {"oci://" + host + "/a:latest", "", true},
 		{"oci://" + host + "/a:latest", "IfNotPresent", false},
+		{"oci://" + host + "/a@sha256:" + strings.Repeat("0", 64), "Always", false},
 	} {
+		code := remotePluginConfig(t, c.url, "").GetConfig().GetVmConfig().GetCode()
 		load := func(version string) *moduleLoadState {
 			return h.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
-				&wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
+				&wasmv3.VmConfig{Code: code, EnvironmentVariables: &wasmv3.EnvironmentVariables{
 					KeyValues: map[string]string{
 						istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
 						istioAgentEnvVarPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
@@ -219,5 +221,46 @@ func TestLogOmitsCredentials(t *testing.T) {
 		remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
 	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {
 		t.Errorf("the log has credentials or lacks the URL: %s", got)
+	}
+}
+
+// TestAgentVariablesDoNotRestartPlugin verifies that a plugin keeps its instances
+// if its resource changes but its module and configuration do not.
+func TestAgentVariablesDoNotRestartPlugin(t *testing.T) {
+	var fetches atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fetches.Add(1)
+		http.ServeFile(w, r, "testdata/plugin.wasm")
+	}))
+	defer server.Close()
+	for policy, wantFetches := range map[string]int32{"IfNotPresent": 1, "Always": 3} {
+		fetches.Store(0)
+		secrets := &Secrets{}
+		c := NewHTTPFilterCompiler(Options{PullSecrets: secrets})
+		compile := func(config, version, secret string) filter.HTTPFilter {
+			p := remotePluginConfig(t, server.URL, config)
+			p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{KeyValues: map[string]string{
+				istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_POLICY":       policy,
+				istioAgentEnvVarPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+				pullSecretEnv: secrets.store(secret),
+			}}
+			f, err := compilePlugin(t, c, "ext", p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			runtime.GC()
+			return f
+		}
+		first := compile("one", "1", "old")
+		if compile("one", "1", "new") != first || compile("one", "2", "new") != first {
+			t.Errorf("%s: a new secret or resource version restarted the plugin, want it kept", policy)
+		}
+		if got := requestGreetingHeader(compile("two", "3", "newer")); got != "two" {
+			t.Errorf("%s: the greeting is %q after a new configuration, want two", policy, got)
+		}
+		if got := fetches.Load(); got != wantFetches {
+			t.Errorf("%s: the module was fetched %d times, want %d", policy, got, wantFetches)
+		}
+		runtime.KeepAlive(first)
 	}
 }

@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"crypto/sha256"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -52,8 +53,11 @@ type Options struct {
 // A pluginManager holds the state that all plugins of a proxy share.
 type pluginManager struct {
 	Options
-	// By source, so each is fetched once.
+	// moduleFetchesBySource holds the fetches by source and pull secret.
+	// loadedModules holds the successful ones by source alone.
 	moduleFetchesBySource filter.WeakPointerMap[string, moduleLoadState]
+	loadedModules         filter.WeakPointerMap[string, moduleLoadState]
+	modulesByContent      filter.WeakPointerMap[[sha256.Size]byte, module]
 	sharedData            crossPluginStore
 	customMetrics         metricRegistry
 	fetchRetryDelay       time.Duration // initial delay before retrying a fetch

@@ -59,6 +59,7 @@ func (h *pluginManager) startFilter(
 	wait := launch && h.startingPluginCount.Add(1) == 1
 	if launch {
 		go h.startWithRetry(s, create)
+		go h.warnIfStartHangs(name, s.firstAttemptDone)
 	}
 	if h.ReplacePluginsWithNoops {
 		<-s.firstAttemptDone
@@ -83,6 +84,17 @@ func (h *pluginManager) startFilter(
 		return nil, &pluginNotReadyError{got.err, pending}
 	}
 	return got.filter, nil
+}
+
+// warnIfStartHangs logs a warning unless done is closed within a minute. Nothing
+// limits the time that a Go filter takes to configure itself, and its previous
+// version keeps running meanwhile.
+func (h *pluginManager) warnIfStartHangs(name string, done <-chan struct{}) {
+	select {
+	case <-done:
+	case <-time.After(time.Minute):
+		h.Log.Warn("the plugin has been starting for a minute; its new configuration is not in effect", "plugin", name)
+	}
 }
 
 // startWithRetry starts a Wasm plugin by running the given constructor. If

@@ -2,8 +2,10 @@ package wasm
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
+	"time"
 )
 
 // maxSharedDataBytes limits the data that plugins share with each other: names,
@@ -14,6 +16,11 @@ const (
 	entryOverheadBytes = 128
 )
 
+// minIdleBeforeEviction is how long a shared value must have been unused before
+// it is evicted from a full store. It keeps a flood of new keys from erasing
+// state that is in use, such as a client's request count.
+const minIdleBeforeEviction = time.Minute
+
 // A crossPluginStore holds the key-value data and the queues that plugins
 // share. Both are scoped by vm_id. It is safe for concurrent use.
 type crossPluginStore struct {
@@ -21,11 +28,13 @@ type crossPluginStore struct {
 	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
 	queues           []*sharedQueue
 	sizeBytes        int
+	lastEviction     time.Time
 }
 
 type sharedValue struct {
 	value      []byte
 	casVersion uint32 // incremented by each write
+	lastUsed   time.Time
 }
 
 // A sharedQueue passes messages from any plugin to the instance that has
@@ -58,7 +67,7 @@ func (s *crossPluginStore) notifyConsumer(q *sharedQueue, token uint64) {
 func (s *crossPluginStore) reserve(pool *pluginMemoryBudget, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
-	} else if int64(s.sizeBytes+more) > min(maxSharedDataBytes, pool.processMemoryLimit()/8) ||
+	} else if s.sizeBytes+more > sharedDataCapacity(pool) ||
 		pool.reserve("shared data", int64(more), 0) != nil {
 		return false
 	}
@@ -66,11 +75,55 @@ func (s *crossPluginStore) reserve(pool *pluginMemoryBudget, more int) bool {
 	return true
 }
 
+// makeRoom evicts the least recently used values if the store lacks room for more
+// bytes. The ABI cannot delete a key, so a plugin that has a key for each user
+// would otherwise fail from some point on until the proxy restarts.
+func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
+	capacity := sharedDataCapacity(h.memory)
+	if s.sizeBytes+more <= capacity || time.Since(s.lastEviction) < time.Second {
+		return
+	}
+	s.lastEviction = time.Now()
+	cutoff := s.lastEviction.Add(-minIdleBeforeEviction)
+	var idle []time.Time
+	for _, v := range s.valuesByVMAndKey {
+		if v.lastUsed.Before(cutoff) {
+			idle = append(idle, v.lastUsed)
+		}
+	}
+	if len(idle) == 0 {
+		return
+	}
+	// Evicting a quarter at once makes this search rare.
+	slices.SortFunc(idle, time.Time.Compare)
+	before := len(s.valuesByVMAndKey)
+	newest := idle[min(before/4, len(idle)-1)]
+	maps.DeleteFunc(s.valuesByVMAndKey, func(key [2]string, v sharedValue) bool {
+		evict := !v.lastUsed.After(newest)
+		if evict {
+			s.reserve(h.memory, -len(key[1])-len(v.value)-entryOverheadBytes)
+		}
+		return evict
+	})
+	h.Log.Warn("the shared data of Wasm plugins is full; evicted the least recently used keys",
+		"keys", before-len(s.valuesByVMAndKey))
+}
+
+// sharedDataCapacity returns the limit for all shared data and queues in bytes.
+func sharedDataCapacity(pool *pluginMemoryBudget) int {
+	return int(min(maxSharedDataBytes, pool.processMemoryLimit()/8))
+}
+
 func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
-	v, ok := all.valuesByVMAndKey[[2]string{in.plugin.vmID, string(name)}]
+	key := [2]string{in.plugin.vmID, string(name)}
+	v, ok := all.valuesByVMAndKey[key]
+	if ok {
+		v.lastUsed = time.Now()
+		all.valuesByVMAndKey[key] = v
+	}
 	all.mu.Unlock()
 	if !ok {
 		return statusNotFound
@@ -88,6 +141,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 		uint32(a[4]) // a 32-bit argument
 	all.mu.Lock()
 	defer all.mu.Unlock()
+	all.makeRoom(in.plugin.host, len(name)+len(value)+entryOverheadBytes)
 	old, exists := all.valuesByVMAndKey[key]
 	if exists && cas != 0 && cas != old.casVersion {
 		return statusCasMismatch
@@ -102,7 +156,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	if all.valuesByVMAndKey == nil {
 		all.valuesByVMAndKey = map[[2]string]sharedValue{}
 	}
-	all.valuesByVMAndKey[key] = sharedValue{slices.Clone(value), old.casVersion + 1}
+	all.valuesByVMAndKey[key] = sharedValue{slices.Clone(value), old.casVersion + 1, time.Now()}
 	return statusOK
 }
 
@@ -121,6 +175,7 @@ func registerQueue(in *moduleInstance, a []uint64) abiStatus {
 	// Otherwise another instance or an older configuration has created the
 	// queue.
 	if all.sharedQueueIDByName(in.plugin.vmID, name) == 0 {
+		all.makeRoom(in.plugin.host, len(name)+entryOverheadBytes)
 		if !all.reserve(in.plugin.host.memory, len(name)+entryOverheadBytes) {
 			return in.failRequestForExceededLimit("shared data")
 		}
@@ -158,6 +213,7 @@ func enqueueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 	if q == nil {
 		return statusNotFound
 	}
+	all.makeRoom(in.plugin.host, len(value)+entryOverheadBytes)
 	if !all.reserve(in.plugin.host.memory, len(value)+entryOverheadBytes) {
 		return in.failRequestForExceededLimit("shared data")
 	}
