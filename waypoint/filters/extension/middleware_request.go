@@ -154,8 +154,6 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 	case len(all) > c.maxLocalReplyBodyBytes:
 		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes,
 			"extension "+c.middleware.extensionNameForLogs))
-	case !c.reserveMemory(cap(all)):
-		return new(c.middleware.outOfMemoryReply())
 	}
 	c.exchange.SetBody(all)
 	c.exchange.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))

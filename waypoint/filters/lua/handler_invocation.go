@@ -141,9 +141,12 @@ func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.Fil
 			return c.exchange.SendLocalReply(*reply)
 		}
 	}
+	added := c.bytesAddedToRequest
+	if c.body != nil {
+		added -= c.body.replacementSizeOrZero() // SetBody reserves it until it is forwarded
+	}
 	// While the script waits, its task accounts for this memory.
-	if c.bytesAddedToRequest > scriptBytesExemptFromLimit && !waiting &&
-		!c.exchange.TryReserveMemory(c.bytesAddedToRequest) {
+	if added > scriptBytesExemptFromLimit && !waiting && !c.exchange.TryReserveMemory(added) {
 		return c.exchange.SendLocalReply(c.luaFilter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {

@@ -141,20 +141,25 @@ func TestSparseLuaTablesFitInSmallMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestReplacedBodyCountsAgainstMemoryBudget verifies that the memory of a body
-// that a script has replaced counts against the memory budget until the request
-// ends.
-func TestReplacedBodyCountsAgainstMemoryBudget(t *testing.T) {
-	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
+// TestAddedDataCountsAgainstMemoryBudget verifies that metadata that a script
+// adds is reserved until the request ends. A replaced body is not, because the
+// exchange reserves it until it has been forwarded.
+func TestAddedDataCountsAgainstMemoryBudget(t *testing.T) {
+	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
+		h:streamInfo():dynamicMetadata():set("a", "b", ("x"):rep(1e5))
+		h:body():setBytes(("x"):rep(1e6))
+	end`)
 	x := newPOST([]byte("a"))
-	if life := filtertest.GetFakeCallbacks(x); f.Request(x) != filter.Continue || life.ReservedMemoryBytes < 1e6 ||
-		len(life.ReplacedBody) != 1e6 {
-		t.Errorf("%d bytes are reserved for a body of %d", life.ReservedMemoryBytes, len(life.ReplacedBody))
+	f.Request(x)
+	life := filtertest.GetFakeCallbacks(x)
+	if n := life.ReservedMemoryBytes; n < 1e5 || n >= 1e6 || len(life.ReplacedBody) != 1e6 {
+		t.Errorf("%d bytes are reserved with a body of %d, want only the metadata's 100,000", n, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
 	filtertest.GetFakeCallbacks(x).MemoryBudgetExhausted = true
-	if f.Request(x); x.TakePendingLocalReply().Status != 503 {
-		t.Error("the body was accepted without memory")
+	f.Request(x)
+	if got := x.TakePendingLocalReply().Status; got != 503 {
+		t.Errorf("a request got the reply %d without memory, want 503", got)
 	}
 }
 
