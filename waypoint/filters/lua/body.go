@@ -25,6 +25,7 @@ func readWholeBody(t *vm.Thread) int {
 		if action != filter.Continue {
 			c.abortWith(action)
 		}
+		t.AddTime(bodyTime(bytes))
 		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {

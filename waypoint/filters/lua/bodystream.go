@@ -62,6 +62,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	defer c.luaState.Unlock()
 	chunk := &bodyBuffer{call: c, bytes: p}
 	_, s.err = c.resume(func(t *vm.Thread) {
+		t.AddTime(bodyTime(p))
 		awaited := s.scriptWaitsFor
 		s.scriptWaitsFor = awaitsNothing
 		c.chargeMemory(t, -s.lastReplacementChunkSize)

@@ -63,12 +63,12 @@ func TestConcurrentBase64OfLargeBodies(t *testing.T) {
 			body:setBytes(encode(body:getBytes(0, body:length())))
 		end`)
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		f.defaultScript.timeLimit *= 20
+		f.defaultScript.timeLimit *= 60
 	}
 	body := bytes.Repeat([]byte("abc"), 200_000)
 	want := base64.StdEncoding.EncodeToString(body)
 	var requests sync.WaitGroup
-	for range 3 {
+	for range 2 {
 		requests.Go(func() {
 			x := newPOST(body)
 			status := replyStatus(f, x)

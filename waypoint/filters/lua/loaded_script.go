@@ -23,13 +23,21 @@ const (
 	// with many CPUs, because the states share the memory that the script may
 	// retain.
 	maxLuaStates = 8
-	// callTimeLimit is the CPU time that one call of a script may use. Encoding
-	// or parsing a body of 1 MiB in Lua takes less than a second.
+	// callTimeLimit is the CPU time that one call of a script may use.
 	callTimeLimit = 5 * time.Second
+	// timePerBodyByte is added for each byte of a body that the script receives,
+	// up to maxBodyTime. The usual base64 encoder in Lua needs about 8 µs.
+	timePerBodyByte = 20 * time.Microsecond
+	maxBodyTime     = time.Minute
 	// loadTimeLimit is the CPU time for validating a script's top-level code. It
 	// is shorter, because the configuration of all Services waits meanwhile.
 	loadTimeLimit = time.Second
 )
+
+// bodyTime returns the additional CPU time for processing body.
+func bodyTime(body []byte) time.Duration {
+	return min(time.Duration(len(body))*timePerBodyByte, maxBodyTime)
+}
 
 // A loadedScript is the source code of a Lua script together with the Lua
 // interpreter states that run it.

@@ -29,7 +29,7 @@ const (
 	// while it has slow calls. Each slow call holds memory, so there are few.
 	spareStates = 8
 	// runawayPeriod is how long a script counts as running away after one of its
-	// calls has used half of the time limit.
+	// calls has used half of its time limit.
 	runawayPeriod = 10 * time.Second
 )
 
@@ -84,10 +84,10 @@ func (l *stateLock) Unlock() {
 	l.mu.Unlock()
 }
 
-// onTick is called by the holder of the lock, which has used the given CPU time.
-func (l *stateLock) onTick(used time.Duration) {
+// onTick is called by the holder of the lock, with its CPU time and limit.
+func (l *stateLock) onTick(used, limit time.Duration) {
 	slow := &l.script.slowCalls
-	if used > l.script.timeLimit/2 {
+	if used > limit/2 {
 		slow.runawayUntil.Store(time.Now().Add(runawayPeriod).UnixNano())
 	}
 	others := slow.count.Load()

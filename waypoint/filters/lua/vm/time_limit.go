@@ -22,9 +22,9 @@ const (
 // its thread from the first tick until the task ends or waits.
 type stopwatch struct {
 	// OnTick, if non-nil, is called periodically by a long-running task, with
-	// the CPU time that it has used since it last started or waited. OnTick may
-	// block or call [AbortScript].
-	OnTick func(used time.Duration)
+	// the CPU time that it has used since it last started or waited, and the
+	// time that it had left then. OnTick may block or call [AbortScript].
+	OnTick func(used, limit time.Duration)
 
 	tick          atomic.Bool // false only while timer is pending
 	timer         *time.Timer
@@ -41,6 +41,9 @@ func (s *State) CheckTime() {
 		s.handleTick()
 	}
 }
+
+// AddTime raises the running task's limit of CPU time by d.
+func (s *State) AddTime(d time.Duration) { s.remainingTime += d }
 
 func (s *State) handleTick() {
 	if s.runningThread == nil {
@@ -62,7 +65,7 @@ func (s *State) handleTick() {
 		AbortScript(ErrTimeLimit)
 	}
 	if s.OnTick != nil {
-		s.OnTick(used)
+		s.OnTick(used, s.remainingTime)
 	}
 }
 
