@@ -228,7 +228,6 @@ func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 		{byDefault, "/?access_token=" + bad, bearerHeader(good), wrong},
 		{byDefault, "/?access_token=" + good + "&access_token=" + bad, "", two},
 		{byDefault, "/", bearerHeader(good) + "|" + bearerHeader(bad), form},
-		{byDefault, "/", "authorization: Bearer  " + good, "401 Jwt verification fails"},
 		{byDefault, "/", bearerHeader(good) + ";", "401 Jwt signature is an invalid Base64url encoded"},
 		{byDefault, "/", "cookie: c=" + good, none},
 		{chosen, "/", bearerHeader(good), none},

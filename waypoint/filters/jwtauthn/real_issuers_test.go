@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
 )
 
@@ -155,6 +156,21 @@ func TestShortSecretIsLoggedOnce(t *testing.T) {
 		}
 		if got := strings.Count(log.String(), "short HMAC secret"); got != c.warnings {
 			t.Errorf("%q with %d bytes: got %d warnings, want %d", c.alg, c.bytes, got, c.warnings)
+		}
+	}
+}
+
+// TestSeparatorAfterPrefixIsSkipped verifies that a rule's prefix need not
+// include the characters between it and the token.
+func TestSeparatorAfterPrefixIsSkipped(t *testing.T) {
+	w := newJWTFilterFixture(nil)
+	f := w.buildFilter(t, w.providerJSON(t, `,"from_headers":[{"name":"x-auth","value_prefix":"Bearer"}]`), "")
+	token := w.sign(t, "RS256", `{"iss":"me"}`)
+	for separator, want := range map[string]string{
+		"": "", " ": "", "   ": "", ": ": "", "=": "", " x.": "401 " + statusBadFormat.String(),
+	} {
+		if got := runFilter(f, filtertest.New("GET", "/", "x-auth: Bearer"+separator+token)); got != want {
+			t.Errorf("separator %q: got %q, want %q", separator, got, want)
 		}
 	}
 }

@@ -110,13 +110,19 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 // extractFromHeader returns the token that the request h carries in the header
 // l.name. Repeated headers are first joined into one value. The token is the
 // text that follows l.headerValuePrefix, which may appear anywhere in the
-// value.
+// value. As in Envoy, characters that cannot start a token are skipped, so the
+// prefix "Bearer" works without its space.
 func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool) {
 	if text, ok = h.JoinedHeaderValues(l.name); !ok || l.headerValuePrefix == "" {
 		return text, ok
 	}
 	_, text, ok = strings.Cut(text, l.headerValuePrefix)
-	return text, ok
+	return strings.TrimLeftFunc(text, isOutsideToken), ok
+}
+
+// isOutsideToken reports whether r is neither a base64url digit nor a dot.
+func isOutsideToken(r rune) bool {
+	return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.", r)
 }
 
 // removeToken removes the header or query parameter at l from the request h. As
