@@ -34,7 +34,12 @@ func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
 // reached. If it returns true, the caller must call [Host.EndRequest].
 func (h *Host) TryBeginRequest() bool {
 	c := h.cluster
-	if !incrementWithinLimit(&c.Stats.RequestsActive, c.Config().CircuitBreakers.MaxRequests) {
+	limit := c.Config().CircuitBreakers.MaxRequests
+	if limit != noCircuitBreakerLimit {
+		// As in Envoy, a queued request counts only against max_pending_requests.
+		limit = uint32(min(int64(limit)+c.Stats.PendingRequestsActive.Load(), noCircuitBreakerLimit))
+	}
+	if !incrementWithinLimit(&c.Stats.RequestsActive, limit) {
 		c.Stats.RequestOverflows.Add(1)
 		return false
 	}

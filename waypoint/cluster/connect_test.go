@@ -400,3 +400,34 @@ func TestHostAndClusterCounters(t *testing.T) {
 		t.Errorf("%d retries for 60 requests and 40 that wait", n)
 	}
 }
+
+// TestQueuedRequestsDoNotCountAgainstMaxRequests verifies that a queue may be
+// longer than max_requests.
+func TestQueuedRequestsDoNotCountAgainstMaxRequests(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: 2, MaxPending: 4},
+	}, func(f *fakeKubernetesNode, h *Host) {
+		results := make(chan error)
+		for range 6 {
+			go func() {
+				l, err := f.cluster.AcquireUpstreamStream(context.Background(), &PickContext{}, message.HTTP11, nil)
+				if err == nil {
+					time.Sleep(time.Second)
+					sendRequestAndReleaseStream(&l, "/")
+					h.EndRequest()
+				}
+				results <- err
+			}()
+			synctest.Wait()
+		}
+		failed := 0
+		for range 6 {
+			if <-results != nil {
+				failed++
+			}
+		}
+		if failed != 1 {
+			f.t.Errorf("%d of 6 requests failed, want 1: one is active and four are queued", failed)
+		}
+	})
+}
