@@ -190,7 +190,8 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 				fmt.Sprintf("Check the names, namespaces and ports of the backends in %s.", rule)
 		}
 		return fmt.Sprintf("%s sends the request to %s, but that service or port does not exist", rule, f.Service),
-			fmt.Sprintf("Check the name, namespace and port of the destination in %s.", rule)
+			fmt.Sprintf("Check the name, namespace and port of the destination in %s. istiod does not send "+
+				"ExternalName Services to a waypoint; use a ServiceEntry instead.", rule)
 	case NoEndpoints:
 		return fmt.Sprintf("%s has no endpoints: its selector matches no ready pod", f.Service),
 			fmt.Sprintf("Check that the selector of %s matches the pod labels and that the pods are ready. If "+
