@@ -115,6 +115,9 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 	}
 	if keepOriginal {
 		h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
+		if rec != nil {
+			rec.OriginalPathFromClient = false
+		}
 	}
 	h.Path = path
 }
