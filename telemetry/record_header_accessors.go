@@ -127,7 +127,7 @@ func getHeader(h Headers, name string) (string, bool) {
 
 // statusCodeStrings holds the decimal form of each HTTP status code, so that
 // %RESP(:STATUS)% does not allocate.
-var statusCodeStrings = func() (t [600]string) {
+var statusCodeStrings = func() (t [1000]string) {
 	for i := range t {
 		t[i] = strconv.Itoa(i)
 	}

@@ -35,7 +35,7 @@ func (f Filter) Check() error {
 		code = class + "00"
 	}
 	// Match compares text, so a sign or a leading zero would never match.
-	if n, err := strconv.Atoi(code); err == nil && len(code) == 3 && n >= 100 && n <= 599 {
+	if n, err := strconv.Atoi(code); err == nil && len(code) == 3 && n >= 100 && n <= 999 {
 		return nil
 	}
 	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",

@@ -68,7 +68,7 @@ func TestFilterMatch(t *testing.T) {
 			}
 		})
 	}
-	for _, status := range []string{"6xx", "refused", "99", "2x"} {
+	for _, status := range []string{"0xx", "refused", "99", "2x"} {
 		if err := (tap.Filter{Status: status}).Check(); err == nil {
 			t.Errorf("status %s is taken", status)
 		}

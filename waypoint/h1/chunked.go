@@ -64,7 +64,10 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 	switch d.state {
 	case chunkAtSize, chunkInSize:
 		if v := header.Unhex(c); v < 16 {
-			if d.sizeDigitCount++; d.sizeDigitCount > 15 { // a 16th digit could overflow int64
+			if d.remainingChunkBytes > 0 || v > 0 || !d.isResponse { // a server may pad with zeros
+				d.sizeDigitCount++
+			}
+			if d.sizeDigitCount > 15 { // a 16th digit could overflow int64
 				return badRequest("a chunk size is too long")
 			}
 			d.remainingChunkBytes = d.remainingChunkBytes<<4 | int64(v)

@@ -176,6 +176,10 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	if err == nil {
 		fr, err = parseResponse(b, s.reader.buf, h, s.reader.opts, s.request)
 	}
+	size := len(b)
+	if err != nil {
+		size, fr, err = s.readRepairedResponse(h, err)
+	}
 	if err == nil && h.IsInformational() {
 		if s.interimResponseCount++; s.interimResponseCount > maxInterimResponses {
 			err = badRequest("too many informational responses")
@@ -195,7 +199,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		s.reader.err = err
 		return false, s.resetCauseOrError(err)
 	}
-	s.reader.skip(len(b))
+	s.reader.skip(size)
 	s.version = fr.version
 	if h.IsInformational() {
 		return false, nil

@@ -133,7 +133,7 @@ func (c *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length i
 	case c.transferEncodingCount > 0 && c.contentLengthCount > 0:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
 			"both Transfer-Encoding and Content-Length are set")
-	case c.transferEncodingCount > 0 && v == message.HTTP10:
+	case c.transferEncodingCount > 0 && v == message.HTTP10 && !c.isResponse:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
 			"Transfer-Encoding in HTTP/1.0")
 	case c.transferEncodingCount > 1 ||

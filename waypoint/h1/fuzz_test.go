@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -234,6 +235,9 @@ func FuzzResponses(f *testing.F) {
 		if err != nil {
 			return
 		}
+		if readDifferentlyByNetHTTP.Match(in) {
+			return
+		}
 		br := bufio.NewReader(bytes.NewReader(in))
 		for {
 			resp, err := http.ReadResponse(br, &http.Request{Method: "GET"})
@@ -253,6 +257,11 @@ func FuzzResponses(f *testing.F) {
 		}
 	})
 }
+
+// readDifferentlyByNetHTTP matches responses that Envoy and this package accept,
+// but that net/http rejects or does not decode: chunks before HTTP/1.1, and
+// chunk sizes of more than 16 digits.
+var readDifferentlyByNetHTTP = regexp.MustCompile(`(?is)HTTP/(0\.\d|1\.0) .*chunked|\n[0-9a-f]{17}`)
 
 // FuzzChunks verifies that the chunk decoder gives the same result regardless
 // of how its input is split.

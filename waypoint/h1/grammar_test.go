@@ -94,9 +94,9 @@ func TestParseRequestHeaders(t *testing.T) {
 func TestParseStatusLine(t *testing.T) {
 	for line, want := range map[string]int{
 		"HTTP/1.1 100\r\n": 100, "HTTP/1.0 599 \r\n": 599, "HTTP/1.1 234 a\tb\r\n": 234,
-		"HTTP/1.1 099\r\n": 0, "HTTP/1.1 600\r\n": 0, "HTTP/1.1 20\r\n": 0, "HTTP/1.1 2000\r\n": 0,
+		"HTTP/1.1 099\r\n": 0, "HTTP/1.1 600\r\n": 600, "HTTP/2.0  999\r\n": 999, "HTTP/2 200\r\n": 0, "HTTP/1.1 20\r\n": 0, "HTTP/1.1 2000\r\n": 0,
 		"HTTP/1.1 200x\r\n": 0,
-		"HTTP/1.1 1:0\r\n":  0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 0, "\n": 0, "\r\n": 0,
+		"HTTP/1.1 1:0\r\n":  0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 200, "\n": 0, "\r\n": 0,
 	} {
 		if got, _, err := parseStatusLine([]byte(line)); got != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: %d, %v", line, got, err)

@@ -24,7 +24,7 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 	for {
 		eol := bytes.IndexByte(b[pos:], '\n') + pos
 		if eol <= pos || b[eol-1] != '\r' {
-			return lines, badRequest("line ends with LF instead of CRLF")
+			return lines, badRequest(reasonBareLF)
 		}
 		if eol == pos+1 {
 			return lines, nil
@@ -68,7 +68,7 @@ func invalidNameError(text []byte, at int) error {
 	switch c := text[at]; {
 	case at == 0 && isSpace(c):
 		// Envoy joins it to the previous line.
-		return badRequest("obsolete header line folding (obs-fold)")
+		return badRequest(reasonObsFold)
 	case isSpace(c):
 		return badRequest("space in or after a header name")
 	default:

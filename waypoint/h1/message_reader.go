@@ -24,6 +24,7 @@ type messageReader struct {
 	decoder                chunkDecoder
 	trailerEndSearchOffset int   // see findHeaderSectionEnd
 	headerScanPos          int   // scan position in the next header block
+	acceptsBareLF          bool  // see readRepairedResponse
 	err                    error // sticky error for Read, including io.EOF
 
 	hasStartedReadingBody singleWriterAtomicBool // a body byte has been returned
@@ -100,9 +101,15 @@ func (r *messageReader) releaseBufferIfEmpty() {
 // *scanPos records where the search stopped, so that the next call can continue
 // from there.
 func (r *messageReader) findHeaderSection(u []byte, scanPos *int) ([]byte, error) {
-	switch end, bareLF := findHeaderSectionEnd(u, scanPos); {
+	end, bareLF := 0, false
+	if r.acceptsBareLF {
+		end = findLenientSectionEnd(u, scanPos)
+	} else {
+		end, bareLF = findHeaderSectionEnd(u, scanPos)
+	}
+	switch {
 	case bareLF:
-		return nil, badRequest("line ends with LF instead of CRLF")
+		return nil, badRequest(reasonBareLF)
 	case end > 0:
 		return u[:end], nil
 	case len(u) > r.opts.maxHeaderWireBytes():

@@ -46,35 +46,34 @@ func parseResponse(b []byte, buf *connBuffer, h *message.Head, l *Options, q req
 	if version == message.HTTP11 {
 		fr.keepAlive = !c.connectionOptions.close
 	} else {
-		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close
+		// HTTP/1.0 has no chunked coding, so the connection must end after a
+		// response that uses it (RFC 9112, 6.1).
+		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close && fr.bodyKind != chunkedBody
 	}
 	h.Chunked = fr.bodyKind == chunkedBody
 	return fr, c.adjustResponseFraming(h, &fr, q)
 }
 
-// parseStatusLine parses the first line of b: version SP status [SP reason]
-// CRLF. Envoy also accepts other versions and any status number.
+// parseStatusLine parses the first line of b: version SP status [SP reason]. As
+// in Envoy, it accepts any version, repeated spaces and statuses above 599.
 func parseStatusLine(b []byte) (status int, v message.Version, err error) {
-	eol := bytes.IndexByte(b, '\n')
-	if eol < 1 || b[eol-1] != '\r' {
-		return 0, 0, badRequest("status line ends with LF instead of CRLF")
-	}
-	t := b[:eol-1]
-	switch {
-	case bytes.HasPrefix(t, []byte("HTTP/1.1 ")):
-		v = message.HTTP11
-	case bytes.HasPrefix(t, []byte("HTTP/1.0 ")):
-		v = message.HTTP10
-	default:
+	t, _, _ := bytes.Cut(b, []byte("\n"))
+	t = bytes.TrimSuffix(t, []byte("\r"))
+	t, ok := bytes.CutPrefix(t, []byte("HTTP/"))
+	if !ok || len(t) < len("1.1 ") || !isDigit(t[0]) || t[1] != '.' || !isDigit(t[2]) || t[3] != ' ' {
 		return 0, 0, badRequest("the status line does not begin with HTTP/1.1 or HTTP/1.0")
 	}
-	t = t[len("HTTP/1.1 "):]
+	v = message.HTTP11
+	if string(t[:3]) < "1.1" {
+		v = message.HTTP10
+	}
+	t = bytes.TrimLeft(t[3:], " ")
 	if len(t) < 3 || !isDigit(t[0]) || !isDigit(t[1]) || !isDigit(t[2]) || len(t) > 3 && t[3] != ' ' {
 		return 0, 0, badRequest("the status is not three digits")
 	}
 	status = int(t[0]-'0')*100 + int(t[1]-'0')*10 + int(t[2]-'0')
-	if status < 100 || status > 599 {
-		return 0, 0, badRequest("the status is not between 100 and 599")
+	if status < 100 {
+		return 0, 0, badRequest("the status is below 100")
 	}
 	if !header.ValidValue(t[3:]) {
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidCharacters,

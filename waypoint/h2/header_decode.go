@@ -209,8 +209,6 @@ func (b *headerBlock) finish() {
 		switch s := b.head.Status; {
 		case b.seenPseudoHeaders&pseudoStatus == 0:
 			b.markMalformed(":status is missing")
-		case s > 599:
-			b.markMalformed(":status is above 599")
 		case s == 101:
 			b.markMalformed("status 101 is not allowed in HTTP/2") // RFC 9113, 8.6
 		case s < 200 && b.endStream:
