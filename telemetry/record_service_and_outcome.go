@@ -33,9 +33,9 @@ func (r *Record) BackendService() string {
 }
 
 // OriginalPath returns the request's path and query before a route rewrote
-// them.
+// them. It never returns a path that the client only claimed in a header.
 func (r *Record) OriginalPath() string {
-	if original, ok := r.RequestHeader("x-envoy-original-path"); ok {
+	if original, ok := r.RequestHeader("x-envoy-original-path"); ok && !r.OriginalPathFromClient {
 		return original
 	}
 	return r.Path

@@ -143,6 +143,9 @@ type Record struct {
 	// HealthCheck reports whether a health check filter responded to the
 	// request.
 	HealthCheck bool
+	// OriginalPathFromClient reports whether the x-envoy-original-path header
+	// came from the client, and not from a rewrite by this proxy.
+	OriginalPathFromClient bool
 
 	// Method, Scheme, Authority and Path are the request's pseudo-headers as
 	// sent upstream, after normalization and rewriting. If the path was

@@ -186,7 +186,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello/./a/../b?q=1", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Forwarded-Client-Cert", "By=liar")
-	req.Header.Set("X-Envoy-Original-Path", "/liar")
+	req.Header.Set("X-Envoy-Original-Path", "/shop/hello")
 	resp, err := c.Do(req)
 	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
@@ -197,7 +197,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	}
 	for h, want := range map[string]string{"Server": "istio-envoy", "Seen-X-Forwarded-Proto": "http",
 		"Seen-X-Forwarded-For":         "",
-		"Seen-X-Forwarded-Client-Cert": "", "Seen-X-Envoy-Original-Path": "",
+		"Seen-X-Forwarded-Client-Cert": "", "Seen-X-Envoy-Original-Path": "/shop/hello",
 		"X-Envoy-Decorator-Operation": "helloworld.default.svc.cluster.local:5000/*"} {
 		if got := resp.Header.Get(h); got != want {
 			t.Errorf("%s: %q, want %q", h, got, want)

@@ -118,3 +118,35 @@ func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchan
 	}
 	return e
 }
+
+// TestGatewayHeadersAreTrustedLikeXFF verifies who may describe the original
+// request to the application, and that the proxy's own reports never use the
+// claimed path.
+func TestGatewayHeadersAreTrustedLikeXFF(t *testing.T) {
+	const gateway, other = "spiffe://cluster.local/ns/ingress/sa/gateway", "spiffe://cluster.local/ns/shop/sa/web"
+	gateways := compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}
+	for _, c := range []struct {
+		trusted      compiled.IdentityPatterns
+		principal    string
+		atEdge, want bool
+	}{
+		{nil, other, false, true},
+		{gateways, gateway, false, true},
+		{gateways, other, false, false},
+		{nil, other, true, false},
+	} {
+		for _, name := range []string{"x-envoy-original-path", "x-envoy-original-host", "x-envoy-attempt-count"} {
+			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.atEdge}, "7.7.7.7:1234", "1.1.1.1")
+			e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = c.trusted, c.principal
+			e.req.Fields.Append(name, "/claimed")
+			e.sanitizeHeaders()
+			if _, got := e.req.Get(name); got != c.want {
+				t.Errorf("%+v: %s forwarded = %t, want %t", c, name, got, c.want)
+			}
+			e.rec.Path, e.rec.RequestHeaders = "/real", &e.req
+			if got := e.rec.OriginalPath(); got != "/real" {
+				t.Errorf("%+v: with %s, the reported path is %s, want /real", c, name, got)
+			}
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,7 +13,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -202,11 +202,8 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 	e.retry.loadPolicy(f.Retry, &e.req.Fields)
 	total, perTry := e.effectiveTimeouts(f)
-	expected := total // the time the endpoint has to respond
-	if perTry > 0 {
-		expected = perTry
-	}
-	e.rewriteRequest(r, expected)
+	e.setTimeoutHeaders(f, total, perTry)
+	e.rewriteRequest(r)
 	e.retry.disableIfNotRetriable(&e.req)
 	if len(f.Mirrors) > 0 {
 		e.startMirrors(f)
@@ -221,6 +218,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	e.applyRouteTimeouts(f)
 	pick := e.newLoadBalancerContext(f)
 	e.connPoolKey = e.cluster.ConnPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+	timeoutStart := e.requestDuration() // 0 until the whole request has arrived
 	for e.perTryTimeout = perTry; ; e.attemptIndex++ {
 		isRetry := e.retry.holdsRetrySlot
 		e.retry.holdsRetrySlot = false
@@ -242,6 +240,12 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			// The retry overwrites it.
 			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
 		}
+		timeoutStart = cmp.Or(timeoutStart, e.requestDuration())
+		left := total
+		if total > 0 && timeoutStart > 0 {
+			left = max(total-max(e.elapsed()-timeoutStart, 0), 1)
+		}
+		e.setTimeoutHeaders(f, left, perTry)
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
 			// Envoy treats the cluster's max_stream_duration as a reset.
 			timedOut := failed.hasFlag(reasonIsTimeout) && failed.requestEndReason != endReasonUpstreamMaxDuration
@@ -407,12 +411,9 @@ func (e *exchange) dropForOverload() bool {
 }
 
 // rewriteRequest applies the route's rewrites to the request headers, and adds
-// the expected timeout and the tracing headers.
-func (e *exchange) rewriteRequest(r *route.Route, expected time.Duration) {
+// the tracing headers.
+func (e *exchange) rewriteRequest(r *route.Route) {
 	r.ApplyRequest(&e.req, e.weightedCluster, &e.rec)
-	if expected > 0 && !e.httpConnManager.SuppressEnvoyHeaders {
-		e.req.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(expected.Milliseconds(), 10))
-	}
 	if e.httpConnManager.Tracer != nil {
 		e.span.Inject((*traceCarrier)(&e.req))
 	}

@@ -366,9 +366,6 @@ func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 // conditions (Envoy: wouldRetryFromHeaders). A gRPC status is considered only
 // if it is in the headers, that is, in a trailers-only response.
 func (s *retryState) isRetriableResponse(h *message.Head) bool {
-	if h.Fields.Has(header.XEnvoyOverloaded) {
-		return false
-	}
 	if h.Fields.Has(header.XEnvoyRateLimited) {
 		return s.retryOn&route.RetryEnvoyRatelimited != 0
 	}

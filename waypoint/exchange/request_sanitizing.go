@@ -175,12 +175,16 @@ func (e *exchange) normalizePath() bool {
 // internal_address_config every request is external.
 var internalHeaders = header.NewIDSet(
 	header.XEnvoyPeerMetadata, header.XEnvoyPeerMetadataID,
-	header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount, header.XEnvoyInternal,
-	header.XEnvoyExpectedRqTimeoutMs, header.XEnvoyDecoratorOperation,
+	header.XEnvoyInternal, header.XEnvoyDecoratorOperation,
 
 	header.XEnvoyRetryOn, header.XEnvoyRetryGRPCOn, header.XEnvoyMaxRetries, header.XEnvoyUpstreamRqTimeoutMs,
-	header.XEnvoyUpstreamRqPerTryTimeoutMs, header.XEnvoyForceTrace,
+	header.XEnvoyUpstreamRqPerTryTimeoutMs, header.XEnvoyExpectedRqTimeoutMs, header.XEnvoyForceTrace,
 )
+
+// gatewayHeaders lists the headers with which an ingress gateway describes the
+// original request to the application. They are forwarded from the callers
+// whose x-forwarded-for is trusted.
+var gatewayHeaders = header.NewIDSet(header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount)
 
 // internalHeaderNames lists more x-envoy-* control headers that the proxy
 // removes from every client request, in addition to [internalHeaders]. They are
@@ -223,6 +227,13 @@ func (e *exchange) sanitizeHeaders() {
 	}
 	// No downstream proxy is trusted.
 	atEdge := e.httpConnManager.UseRemoteAddress && e.httpConnManager.XFFTrustedHops == 0
+	switch {
+	case !h.Fields.HasAny(gatewayHeaders):
+	case atEdge || !e.env.IdentitiesTrustedForXFF.Matches(e.rec.PeerPrincipal):
+		h.Fields.DelFunc(func(f *header.Field) bool { return gatewayHeaders.Has(f.WellKnownID) })
+	case h.Fields.Has(header.XEnvoyOriginalPath):
+		e.rec.OriginalPathFromClient = true
+	}
 	if !h.Fields.Has(header.XForwardedProto) || atEdge {
 		h.Fields.Set(header.XForwardedProto, scheme)
 	} else if h.Scheme == "" {

@@ -100,7 +100,7 @@ func TestRetryOnMatchesResponses(t *testing.T) {
 		{"gateway-error", nil, response(502), true},
 		{"retriable-4xx", nil, response(409), true},
 		{"retriable-4xx", nil, response(404), false},
-		{"5xx", nil, response(503, "x-envoy-overloaded", "true"), false},
+		{"5xx", nil, response(503, "x-envoy-overloaded", "true"), true},
 		{"5xx", nil, response(503, "x-envoy-ratelimited", "true"), false},
 		{"envoy-ratelimited", nil, response(429, "x-envoy-ratelimited", "true"), true},
 		{"deadline-exceeded,resource-exhausted,internal", nil, response(200, "grpc-status", "8"), true},
@@ -324,6 +324,17 @@ func TestClassifySendError(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+func TestFormatGRPCTimeout(t *testing.T) {
+	for ms, want := range map[int64]string{
+		1: "1m", 99_999_999: "99999999m", 100_000_000: "100000S", 100_000_000_000: "1666666M",
+		9_000_000_000_000: "2500000H",
+	} {
+		if got := formatGRPCTimeout(ms); got != want {
+			t.Errorf("formatGRPCTimeout(%d) = %s, want %s", ms, got, want)
 		}
 	}
 }

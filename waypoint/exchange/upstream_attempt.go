@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"strconv"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -117,6 +118,10 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *upstream
 	if a.lease, ok = host.TryAcquireStream(version, a.connPoolKey); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
+			if a.whichTimeoutExpired() == endReasonRouteTimeout {
+				// The handshake may take longer than any request can wait.
+				host.Preconnect(version, a.connPoolKey)
+			}
 			return a.classifyDialError(host, err)
 		}
 		timing.PoolReady = telemetry.At(a.elapsed())
@@ -275,8 +280,19 @@ func (a *attempt) recordResponse() {
 		a.stopPerTryTimeout()
 	}
 	h := a.lease.Host
-	h.ReportResponse(a.resp.Status)
-	if a.resp.Status >= 500 {
+	status := a.resp.Status
+	// As in Envoy, only a gRPC status in the headers counts. A server puts it
+	// there when a call fails before its first message.
+	if a.rec.GRPC {
+		if text := a.resp.Fields.Value(header.GRPCStatus); text != "" {
+			status = http.StatusInternalServerError
+			if code, err := strconv.Atoi(text); err == nil {
+				status = message.HTTPStatusFromGRPC(code)
+			}
+		}
+	}
+	h.ReportResponse(status)
+	if status/100 == 5 {
 		h.Stats.RequestsError.Add(1)
 	} else {
 		h.Stats.RequestsSuccess.Add(1)

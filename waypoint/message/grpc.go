@@ -28,6 +28,16 @@ func GRPCStatusFromHTTP(status int) int {
 	}
 }
 
+// HTTPStatusFromGRPC returns the HTTP status that corresponds to a grpc-status.
+// It returns 500 for an unknown code.
+func HTTPStatusFromGRPC(code int) int {
+	statuses := [...]int{200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401}
+	if code < 0 || code >= len(statuses) {
+		return 500
+	}
+	return statuses[code]
+}
+
 // EncodeGRPCMessage percent-encodes text for the grpc-message header. Printable
 // ASCII characters other than "%" are left unchanged.
 func EncodeGRPCMessage[T string | []byte](text T) string {

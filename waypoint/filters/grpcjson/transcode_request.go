@@ -99,6 +99,7 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.FilterChain
 	h.Fields.Set(header.ContentType, "application/grpc")
 	h.Fields.SetByLowercaseName("te", "trailers")
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
+	x.Record.OriginalPathFromClient = false
 	h.Fields.SetByLowercaseName("x-envoy-original-method", h.Method)
 	h.Method, h.Path = http.MethodPost, c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {

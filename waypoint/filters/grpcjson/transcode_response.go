@@ -213,12 +213,9 @@ func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Field
 
 // httpStatus returns the HTTP status that corresponds to a grpc-status value.
 func httpStatus(grpc string) int {
-	statuses := [...]int{200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401}
-	switch code, err := strconv.Atoi(grpc); {
-	case err != nil || code < 0:
+	code, err := strconv.Atoi(grpc)
+	if err != nil || code < 0 {
 		return http.StatusServiceUnavailable
-	case code < len(statuses):
-		return statuses[code]
 	}
-	return http.StatusInternalServerError
+	return message.HTTPStatusFromGRPC(code)
 }
