@@ -132,7 +132,11 @@ func TestHeldMemoryFollowsTheUploads(t *testing.T) {
 func TestOneClientCannotUseAllHeldMemory(t *testing.T) {
 	const held = 16 << 20 // in a 128Mi pod
 	m := startSlowBackendMesh(t, 128, withBufferFilter)
-	conns := slices.Concat(startUploads(t, m, 40, 600_000), startUploads(t, m, 90, 60_000), startUploads(t, m, 90, 3000))
+	conns := slices.Concat(
+		startUploads(t, m, 40, 600_000),
+		startUploads(t, m, 90, 60_000),
+		startUploads(t, m, 90, 3000),
+	)
 	waitForHeldBytes(t, m, held/2, held/4*3)
 	c := m.newHBONEClient("sleep")
 	for _, size := range []int{40_000, 900_000} {

@@ -44,7 +44,8 @@ func TestJSONToMetadataParsesWithinBudget(t *testing.T) {
 			testutil.NoError(t, err)
 			runtime.ReadMemStats(&after)
 			_ = resp.Body.Close()
-			if grown := int64(after.HeapAlloc+after.StackInuse) - int64(before.HeapAlloc+before.StackInuse); grown > 8<<20 {
+			grown := int64(after.HeapAlloc+after.StackInuse) - int64(before.HeapAlloc+before.StackInuse)
+			if grown > 8<<20 {
 				t.Errorf("one request allocated %d KiB of heap and stack", grown>>10)
 			}
 		})

@@ -24,13 +24,14 @@ import (
 // it has read the body. Like Envoy, the proxy must retry with the bytes that it
 // has kept, and then stream the rest.
 func TestRetryWhileBodyIsArriving(t *testing.T) {
-	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+	retry := editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range host.GetRoutes() {
 				r.GetRoute().RetryPolicy = &routev3.RetryPolicy{RetryOn: "5xx"}
 			}
 		}
-	}))
+	})
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, retry)
 	const clients = 8
 	body := make([]byte, 900_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(body)

@@ -99,7 +99,9 @@ func (r *collectorReader) cluster(name, setting, address string) *compiled.Clust
 	return &compiled.Cluster{
 		Name: name, Warm: true,
 		DNS: &compiled.DNS{
-			Names:       []compiled.DNSName{{Host: host, Port: port, Template: compiled.Endpoint{Weight: 1, Hostname: host}}},
+			Names: []compiled.DNSName{
+				{Host: host, Port: port, Template: compiled.Endpoint{Weight: 1, Hostname: host}},
+			},
 			RefreshRate: 30 * time.Second, // Istio's value for Zipkin
 			RespectTTL:  true,
 			// Trying every address works in both IP families.

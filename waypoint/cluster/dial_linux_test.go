@@ -36,8 +36,14 @@ func TestKeepaliveReachesSocket(t *testing.T) {
 		want      [4]int // -1 is the system's value
 	}{
 		{nil, [4]int{1, 15, 15, 9}},
-		{&net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}, [4]int{1, 10, 5, 3}},
-		{&net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: -time.Second, Count: -1}, [4]int{1, 60, -1, -1}},
+		{
+			&net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3},
+			[4]int{1, 10, 5, 3},
+		},
+		{
+			&net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: -time.Second, Count: -1},
+			[4]int{1, 60, -1, -1},
+		},
 		{&net.KeepAliveConfig{}, [4]int{0, 15, 15, 9}},
 	} {
 		m := NewManager(Options{})

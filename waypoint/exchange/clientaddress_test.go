@@ -47,7 +47,7 @@ func TestResolveClientAddress(t *testing.T) {
 		for _, skip := range []bool{false, true} {
 			e := newExchangeWithXFF(&compiled.HTTPManager{
 				UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip,
-			}, peer, c.forwarded)
+			}, c.forwarded)
 			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
 			e.resolveClientAddress()
 			if got := e.rec.DownstreamRemote.String(); got != c.client {
@@ -79,7 +79,7 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	for principal, client := range map[string]string{
 		gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234",
 	} {
-		e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
+		e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
 		e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
 		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.resolveClientAddress()
@@ -101,17 +101,17 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 // matters because ipBlocks in an AuthorizationPolicy are matched against that
 // address for the traffic in the tunnel.
 func TestConnectIgnoresXFF(t *testing.T) {
-	e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
+	e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
 	e.req.Method = "CONNECT"
 	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
 		t.Errorf("the client is %v", e.rec.DownstreamRemote)
 	}
 }
 
-func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchange {
+func newExchangeWithXFF(h *compiled.HTTPManager, forwarded string) *exchange {
 	e := &exchange{requestState: requestState{httpConnManager: h}}
 	e.env = &HTTPProxy{}
-	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort(peer)}
+	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort("7.7.7.7:1234")}
 	e.rec.DownstreamRemote = e.x.Conn.RemoteAddr
 	for line := range strings.SplitSeq(forwarded, "|") {
 		e.req.Fields.Append("x-forwarded-for", line)
@@ -136,7 +136,7 @@ func TestGatewayHeadersAreTrustedLikeXFF(t *testing.T) {
 		{nil, other, true, false},
 	} {
 		for _, name := range []string{"x-envoy-original-path", "x-envoy-original-host", "x-envoy-attempt-count"} {
-			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.atEdge}, "7.7.7.7:1234", "1.1.1.1")
+			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.atEdge}, "1.1.1.1")
 			e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = c.trusted, c.principal
 			e.req.Fields.Append(name, "/claimed")
 			e.sanitizeHeaders()

@@ -26,7 +26,8 @@ func TestChunkListSharesOnlyLargeUnchangedBlocks(t *testing.T) {
 	for i, c := range []struct{ size, trimmed, owners int }{
 		{size: 1}, {size: 16 << 10, owners: 1}, {size: 3000}, {size: 16 << 10, trimmed: 1}, {size: 8 << 10, owners: 1},
 	} {
-		block := &countedBlock{data: append(make([]byte, 0, 16<<10), bytes.Repeat([]byte{byte(i)}, c.size)...), owners: 1}
+		data := append(make([]byte, 0, 16<<10), bytes.Repeat([]byte{byte(i)}, c.size)...)
+		block := &countedBlock{data: data, owners: 1}
 		chunk := Chunk{Bytes: block.data[c.trimmed:], zeroCopyBlock: block}
 		want = append(want, chunk.Bytes...)
 		list.Keep(chunk)
