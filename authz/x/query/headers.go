@@ -1,0 +1,35 @@
+package query
+
+import (
+	"slices"
+	"strings"
+)
+
+// Header returns the value of the named header, with repeated lines joined by
+// commas. It returns false if q has no such header.
+func (q *Query) Header(name string) (value string, found bool) {
+	for _, h := range q.Headers {
+		if !strings.EqualFold(h.Name, name) {
+			continue
+		}
+		if found {
+			value += ","
+		}
+		value += h.Value
+		found = true
+	}
+	return value, found
+}
+
+// DelHeader removes the named header. It does not affect copies of q.
+func (q *Query) DelHeader(name string) {
+	q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h Header) bool {
+		return strings.EqualFold(h.Name, name)
+	})
+}
+
+// SetHeader replaces the named header. It does not affect copies of q.
+func (q *Query) SetHeader(name, value string) {
+	q.DelHeader(name)
+	q.Headers = append(q.Headers, Header{name, value})
+}
