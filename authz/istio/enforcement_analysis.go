@@ -142,17 +142,6 @@ func (g *Gateway) principal() string {
 	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
 }
 
-// matchesLabels reports whether labels contains every key and value in
-// selector.
-func matchesLabels(selector, labels map[string]string) bool {
-	for k, v := range selector {
-		if got, ok := labels[k]; !ok || got != v {
-			return false
-		}
-	}
-	return true
-}
-
 // portsByProtocol returns the service's port numbers, split into those that a
 // waypoint treats as HTTP and as TCP.
 func (s *Service) portsByProtocol() (http, tcp []uint16) {

@@ -3,6 +3,8 @@ package istio
 import (
 	"maps"
 	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A meshIndex is a [Mesh] with lookup tables, and with caches for results that
@@ -144,7 +146,7 @@ func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]stri
 	}
 	var out []*Workload
 	for _, w := range candidates {
-		if matchesLabels(labels, w.Labels) {
+		if mesh.Selects(labels, w.Labels) {
 			out = append(out, w)
 		}
 	}

@@ -3,6 +3,7 @@ package istio
 import (
 	"slices"
 
+	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
@@ -51,6 +52,21 @@ func canonicalGroup(group string) string {
 		return ""
 	}
 	return group
+}
+
+// IsSelectedBy reports whether a policy, RequestAuthentication or plugin in
+// namespace attaches to t through the selector or targetRefs of its spec.
+func (t *Target) IsSelectedBy(namespace string, spec interface {
+	GetSelector() *typev1beta1.WorkloadSelector
+	GetTargetRef() *typev1beta1.PolicyTargetReference
+	GetTargetRefs() []*typev1beta1.PolicyTargetReference
+},
+) bool {
+	kind := "AuthorizationPolicy"
+	if _, ok := spec.(*securityv1beta1.RequestAuthentication); ok {
+		kind = "RequestAuthentication"
+	}
+	return t.policyNotApplicableReason(kind, namespace, spec) == ""
 }
 
 // policyNotApplicableReason returns the reason why p, a policy of the given

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // This file determines the rules that a workload's own proxy enforces. The
@@ -27,7 +29,7 @@ func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 	if SelectsNobody(s) && w.Mode == Ambient {
 		return false
 	}
-	return matchesLabels(s.GetMatchLabels(), w.Labels)
+	return mesh.Selects(s.GetMatchLabels(), w.Labels)
 }
 
 // SelectsNobody reports whether the selector s is present but has a nil

@@ -1,62 +1,102 @@
 package jwtsim
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A tokenLocation is a header, query parameter or cookie in which a JWT rule
-// looks for a token.
-type tokenLocation struct {
-	// kind is "header", "query parameter" or "cookie".
-	kind, name        string
-	headerValuePrefix string // precedes the token in a header value
-}
-
-func (p tokenLocation) String() string { return fmt.Sprintf("the %s %s", p.kind, p.name) }
-
-// tokenLocationsOf returns the token locations that r specifies, or the default
-// locations if it specifies none.
-func tokenLocationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
-	var out []tokenLocation
+func tokenLocationsOf(r *securityv1beta1.JWTRule) []jwtrule.Location {
+	var headers []jwtrule.Location
 	for _, h := range r.GetFromHeaders() {
-		out = append(out, tokenLocation{"header", strings.ToLower(h.GetName()), h.GetPrefix()})
+		headers = append(headers, jwtrule.Location{Name: h.GetName(), Prefix: h.GetPrefix()})
 	}
-	for _, name := range r.GetFromParams() {
-		out = append(out, tokenLocation{"query parameter", name, ""})
-	}
-	for _, name := range r.GetFromCookies() {
-		out = append(out, tokenLocation{"cookie", name, ""})
-	}
-	if len(out) == 0 {
-		out = []tokenLocation{{"header", "authorization", "Bearer "}, {"query parameter", "access_token", ""}}
-	}
-	return out
+	return jwtrule.Locations(headers, r.GetFromParams(), r.GetFromCookies())
 }
+
+// ErrSeveralTokens is returned for a request with more than one token, which
+// this package does not evaluate.
+var ErrSeveralTokens = errors.New("the request has several tokens; check it with one token at a time")
 
 // ExtractToken returns the token that q carries in one of the locations of
-// rules, or "" if there is none. It returns an error if such a location holds
-// something other than a JWT, for which a proxy rejects the request with status 401.
-func ExtractToken(q *query.Query, rules []JWTRuleSettings) (string, error) {
+// rules, and the rules that read that location. The token is "" if there is
+// none. Any error other than [ErrSeveralTokens] means that a location holds
+// something other than a JWT, which a proxy rejects with status 401.
+func ExtractToken(q *query.Query, rules []JWTRuleSettings) (token string, readers []JWTRuleSettings, err error) {
 	for i := range rules {
-		for _, p := range rules[i].tokenLocations {
-			text, ok := p.extractToken(q)
+		for _, l := range rules[i].tokenLocations {
+			text, ok := tokenAt(l, q)
 			switch {
 			case !ok:
-			case looksLikeToken(text):
-				return text, nil
-			default:
-				return "", fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one "+
-					"there", p, rules[i].DisplayName)
+				continue
+			case token != "" && text != token:
+				return "", nil, ErrSeveralTokens
+			case !looksLikeToken(text):
+				err = cmp.Or(err, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s "+
+					"expects one there", l, rules[i].DisplayName))
 			}
+			token, readers = text, append(readers, rules[i])
 		}
 	}
-	return "", nil
+	if err != nil {
+		return "", nil, err
+	}
+	return token, readers, nil
+}
+
+// Forward changes q as a JWT filter with the given rules does after it has
+// verified a token with claims, which are nil for a request without a token. The
+// filter replaces the headers that it copies claims to, and removes the token
+// unless the rule forwards it.
+func Forward(q *query.Query, rules []JWTRuleSettings, claims map[string]any) {
+	for i := range rules {
+		for _, out := range rules[i].claimHeaders {
+			q.DelHeader(out.GetHeader())
+		}
+	}
+	if _, readers, _ := ExtractToken(q, rules); readers != nil {
+		rules = readers
+	}
+	rule, ok := RuleFor(rules, claims)
+	if claims == nil || !ok {
+		return
+	}
+	for _, out := range rule.claimHeaders {
+		var value any = claims
+		for name := range strings.SplitSeq(out.GetClaim(), ".") {
+			object, _ := value.(map[string]any)
+			value = object[name]
+		}
+		switch value.(type) {
+		case string, bool:
+			q.SetHeader(out.GetHeader(), fmt.Sprint(value))
+		case float64:
+			q.SetHeader(out.GetHeader(), FormatClaim(value))
+		}
+	}
+	if rule.ForwardsToken {
+		return
+	}
+	for _, l := range rule.tokenLocations {
+		if _, found := tokenAt(l, q); found && l.Kind == jwtrule.Header {
+			q.DelHeader(l.Name)
+		} else if found && l.Kind == jwtrule.Param {
+			path, params, _ := strings.Cut(q.Path, "?")
+			pairs := slices.DeleteFunc(strings.Split(params, "&"), func(p string) bool {
+				return strings.HasPrefix(p, l.Name+"=")
+			})
+			q.Path = strings.TrimSuffix(path+"?"+strings.Join(pairs, "&"), "?")
+		}
+	}
+	q.Claims = nil
 }
 
 // FindHeaderThatLooksLikeJWT returns the name of the first header of q that
@@ -72,30 +112,25 @@ func FindHeaderThatLooksLikeJWT(q *query.Query) string {
 	return ""
 }
 
-func (p tokenLocation) extractToken(q *query.Query) (text string, ok bool) {
-	switch p.kind {
-	case "header":
-		for _, h := range q.Headers {
-			if !strings.EqualFold(h.Name, p.name) {
-				continue
-			}
-			// As in Envoy, the prefix may appear anywhere in the value.
-			if _, text, ok = strings.Cut(h.Value, p.headerValuePrefix); ok {
-				return strings.TrimSpace(text), true
-			}
+func tokenAt(p jwtrule.Location, q *query.Query) (text string, ok bool) {
+	switch p.Kind {
+	case jwtrule.Header:
+		if value, found := q.Header(p.Name); found {
+			text, ok = p.CutPrefix(value)
+			return strings.TrimSpace(text), ok
 		}
-	case "query parameter":
+	case jwtrule.Param:
 		_, rest, _ := strings.Cut(q.Path, "?")
 		for pair := range strings.SplitSeq(rest, "&") {
-			if name, value, _ := strings.Cut(pair, "="); percentDecode(name) == p.name {
+			if name, value, _ := strings.Cut(pair, "="); percentDecode(name) == p.Name {
 				return percentDecode(value), true
 			}
 		}
-	case "cookie":
+	case jwtrule.Cookie:
 		for _, h := range q.Headers {
 			for pair := range strings.SplitSeq(h.Value, ";") {
 				name, value, is := strings.Cut(pair, "=")
-				if is && strings.EqualFold(h.Name, "cookie") && strings.TrimSpace(name) == p.name {
+				if is && strings.EqualFold(h.Name, "cookie") && strings.TrimSpace(name) == p.Name {
 					return strings.Trim(strings.TrimSpace(value), `"`), true
 				}
 			}

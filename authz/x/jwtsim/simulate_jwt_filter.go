@@ -20,6 +20,7 @@ import (
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
@@ -80,7 +81,7 @@ func looksLikeToken(s string) bool {
 func decodeToken(s string) (map[string]any, error) {
 	parts := strings.Split(s, ".")
 	for i, name := range []string{"header", "payload"} {
-		raw, err := base64.RawURLEncoding.DecodeString(parts[i])
+		raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[i], "="))
 		if err != nil {
 			return nil, fmt.Errorf("its %s is not valid base64url: %w", name, err)
 		}
@@ -108,10 +109,6 @@ func DecodeJSONObject(text string) (map[string]any, error) {
 	return out, nil
 }
 
-// maxClockSkew is the tolerance for a token's exp and nbf claims. It is the
-// default of Envoy's jwt_authn filter.
-const maxClockSkew = time.Minute
-
 // Authenticate validates a request's only token as the waypoint's JWT filter
 // would, except for the signature. If the token is accepted, it returns the
 // claims as policies see them and status 0. Otherwise it returns the HTTP
@@ -123,7 +120,7 @@ func Authenticate(t *Token, rules []JWTRuleSettings, now time.Time) (claims map[
 	}
 	claims = t.Claims
 	if len(rules) > 0 {
-		rule, known := RuleForIssuer(rules, claims["iss"])
+		rule, known := RuleFor(rules, claims)
 		if !known {
 			return nil, 401,
 				fmt.Sprintf("no RequestAuthentication accepts the token's issuer %s; accepted issuers are %s",
@@ -134,14 +131,17 @@ func Authenticate(t *Token, rules []JWTRuleSettings, now time.Time) (claims map[
 				FormatClaim(claims["aud"]), rule.DisplayName, strings.Join(rule.Audiences, ", "))
 		}
 	}
-	if when, ok := claims["exp"].(float64); ok && now.After(unixTime(when).Add(maxClockSkew)) {
+	seconds := uint64(now.Unix())
+	if when, ok := claims["exp"].(float64); ok &&
+		jwtrule.Expired(uint64(max(when, 0)), seconds, jwtrule.DefaultClockSkew) {
 		return nil, 401, "the token expired at " + unixTime(when).UTC().Format(time.RFC3339)
 	}
-	if when, ok := claims["nbf"].(float64); ok && now.Before(unixTime(when).Add(-maxClockSkew)) {
+	if when, ok := claims["nbf"].(float64); ok &&
+		jwtrule.Premature(uint64(max(when, 0)), seconds, jwtrule.DefaultClockSkew) {
 		return nil, 401, "the token is not valid before " + unixTime(when).UTC().Format(time.RFC3339)
 	}
 	for i := range rules {
-		if r := &rules[i]; r.TokenRequired && !r.acceptsIssuerAndAudience(claims) {
+		if r := &rules[i]; r.TokenRequired && (r.missesToken || !r.acceptsIssuerAndAudience(claims)) {
 			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.DisplayName,
 				r.describeToken(), FormatClaim(claims["iss"]))
 		}
@@ -191,9 +191,11 @@ type JWTRuleSettings struct {
 	Issuer               string
 	Audiences            []string
 	SpaceDelimitedClaims []string // claims to split into lists
-	CopiesClaimToHeader  bool
-	TokenRequired        bool            // requests without the token are rejected
-	tokenLocations       []tokenLocation // where to look for the token
+	ForwardsToken        bool     // the next proxy sees the token too
+	TokenRequired        bool     // requests without the token are rejected
+	tokenLocations       []jwtrule.Location
+	claimHeaders         []*securityv1beta1.ClaimToHeader
+	missesToken          bool // the token is not in tokenLocations
 }
 
 func (r *JWTRuleSettings) acceptsIssuerAndAudience(claims map[string]any) bool {
@@ -208,6 +210,20 @@ func (r *JWTRuleSettings) describeToken() string {
 	return fmt.Sprintf("a token from issuer %q", r.Issuer)
 }
 
+// Restrict returns the rules for a token that only readers find. The other
+// rules accept no token, but may still require one.
+func Restrict(rules, readers []JWTRuleSettings) []JWTRuleSettings {
+	out := slices.Clone(readers)
+	for _, r := range rules {
+		if r.TokenRequired && !slices.ContainsFunc(readers,
+			func(o JWTRuleSettings) bool { return o.DisplayName == r.DisplayName }) {
+			r.missesToken = true
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
 // JWTRulesForTarget returns the JWT rules of the RequestAuthentications that
 // apply to target.
 func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSettings {
@@ -218,7 +234,8 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSett
 				DisplayName: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
 				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(),
 				SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
-				CopiesClaimToHeader:  len(r.GetOutputClaimToHeaders()) > 0,
+				ForwardsToken:        r.GetForwardOriginalToken(),
+				claimHeaders:         r.GetOutputClaimToHeaders(),
 				TokenRequired:        r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
 				tokenLocations:       tokenLocationsOf(r),
 			})
@@ -228,25 +245,37 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSett
 }
 
 // VerifiesTokens reports whether a proxy should be assumed to verify JWTs. It
-// returns true if the proxy has any JWT rules. It also returns true if set
-// contains no RequestAuthentication at all, because the manifests may then be
-// incomplete.
+// returns true if the proxy has any JWT rules, or if set may lack the mesh's
+// RequestAuthentications.
 func VerifiesTokens(set *manifest.Set, rules []JWTRuleSettings) bool {
-	return len(rules) > 0 || len(set.Authentications) == 0
+	return len(rules) > 0 || len(set.Authentications) == 0 && !set.HasAllAuthentications
 }
 
-// RuleForIssuer returns the rule that handles tokens from issuer. A rule
-// without an issuer handles the tokens that no other rule does. It returns
-// false if there is no such rule.
-func RuleForIssuer(rules []JWTRuleSettings, issuer any) (JWTRuleSettings, bool) {
-	i := slices.IndexFunc(rules, func(r JWTRuleSettings) bool { return r.Issuer == issuer })
-	if i < 0 {
-		i = slices.IndexFunc(rules, func(r JWTRuleSettings) bool { return r.Issuer == "" })
+// RuleFor returns the rule that handles a token with claims. It prefers one that
+// accepts the token's audience, and then one that names its issuer over one
+// without an issuer. It returns false if no rule accepts the issuer.
+func RuleFor(rules []JWTRuleSettings, claims map[string]any) (JWTRuleSettings, bool) {
+	for _, handles := range []func(JWTRuleSettings) bool{
+		func(r JWTRuleSettings) bool { return r.Issuer == claims["iss"] && r.acceptsAudience(claims["aud"]) },
+		func(r JWTRuleSettings) bool { return r.acceptsIssuerAndAudience(claims) },
+		func(r JWTRuleSettings) bool { return r.Issuer == claims["iss"] || r.Issuer == "" },
+	} {
+		if i := slices.IndexFunc(rules, handles); i >= 0 {
+			return rules[i], true
+		}
 	}
-	if i < 0 {
-		return JWTRuleSettings{}, false
+	return JWTRuleSettings{}, false
+}
+
+// Key returns a string that is equal for rules that treat all tokens alike,
+// apart from their signatures.
+func (r *JWTRuleSettings) Key() string {
+	key := fmt.Sprintf("%q", []any{r.Issuer, r.Audiences, r.SpaceDelimitedClaims, r.tokenLocations}) +
+		fmt.Sprint(r.TokenRequired, r.ForwardsToken)
+	for _, out := range r.claimHeaders {
+		key += " " + out.GetHeader() + "=" + out.GetClaim()
 	}
-	return rules[i], true
+	return key
 }
 
 func formatIssuers(rules []JWTRuleSettings) string {
@@ -257,29 +286,19 @@ func formatIssuers(rules []JWTRuleSettings) string {
 	return strings.Join(out, ", ")
 }
 
-// acceptsAudience reports whether r accepts the aud claim. Like Envoy, it
-// ignores the URL scheme and a trailing slash.
+// acceptsAudience reports whether r accepts the aud claim.
 func (r *JWTRuleSettings) acceptsAudience(aud any) bool {
-	if len(r.Audiences) == 0 {
-		return true
-	}
 	list, ok := aud.([]any)
 	if !ok {
 		list = []any{aud}
 	}
-	return slices.ContainsFunc(list, func(one any) bool {
-		text, ok := one.(string)
-		return ok && slices.ContainsFunc(r.Audiences, func(want string) bool {
-			return normalizeAudience(want) == normalizeAudience(text)
-		})
-	})
-}
-
-func normalizeAudience(s string) string {
-	for _, scheme := range []string{"http://", "https://"} {
-		s = strings.TrimPrefix(s, scheme)
+	var audiences []string
+	for _, one := range list {
+		if text, ok := one.(string); ok {
+			audiences = append(audiences, text)
+		}
 	}
-	return strings.TrimSuffix(s, "/")
+	return jwtrule.Audiences(r.Audiences).Accept(audiences)
 }
 
 // splitSpaceDelimitedClaims returns a copy of claims in which the
@@ -287,7 +306,7 @@ func normalizeAudience(s string) string {
 // scope, permission, and the claims that the issuer's rule lists.
 func splitSpaceDelimitedClaims(claims map[string]any, rules []JWTRuleSettings) map[string]any {
 	names := []string{"scope", "permission"}
-	if rule, ok := RuleForIssuer(rules, claims["iss"]); ok {
+	if rule, ok := RuleFor(rules, claims); ok {
 		names = append(names, rule.SpaceDelimitedClaims...)
 	}
 	out := map[string]any{}

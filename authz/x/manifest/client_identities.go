@@ -37,7 +37,7 @@ func (c *clientAndDestinationIndex) addPodOrCronJob(o *kubeObject, w parsedWorkl
 	// A pod on the host network shares its address, and a finished pod's
 	// address may have been reused.
 	status := o.rootNode.memberValue("status")
-	if phase := status.stringField("phase"); o.Kind != "Pod" || w.podSpec.HostNetwork || phase == "Succeeded" ||
+	if phase := status.stringField("phase"); o.Kind != "Pod" || w.template.HostNetwork || phase == "Succeeded" ||
 		phase == "Failed" {
 		return
 	}

@@ -3,6 +3,9 @@ package manifest
 import (
 	"maps"
 	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // Clone returns a copy of s in which the given namespace has the labels
@@ -18,12 +21,28 @@ func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
 		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace,
-		parsedMeshResources: s.parsedMeshResources,
+		parsedMeshResources: s.parsedMeshResources, Unknowns: s.Unknowns, NetworkPolicies: s.NetworkPolicies,
+		HasAllAuthentications: s.HasAllAuthentications,
+		routing:               s.routing, peerAuthentications: s.peerAuthentications, podTemplates: s.podTemplates,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)
 	c.parsedMeshResources.namespaceLabels = map[string]labels{}
 	maps.Copy(c.parsedMeshResources.namespaceLabels, s.parsedMeshResources.namespaceLabels)
 	c.parsedMeshResources.namespaceLabels[namespace] = namespaceLabels
+	c.parsedMeshResources.unlabeledNamespaces = maps.Clone(s.parsedMeshResources.unlabeledNamespaces)
+	delete(c.parsedMeshResources.unlabeledNamespaces, namespace)
+	c.parsedMeshResources.ingressUseWaypointLabels = maps.Clone(s.parsedMeshResources.ingressUseWaypointLabels)
 	return c
+}
+
+// NamespaceLabels returns a copy of the labels of a Namespace.
+func (s *Set) NamespaceLabels(namespace string) map[string]string {
+	return maps.Clone(s.parsedMeshResources.namespaceLabels[namespace])
+}
+
+// SendIngressThroughWaypoint labels service with istio.io/ingress-use-waypoint.
+// Call it only on the result of [Set.Clone].
+func (s *Set) SendIngressThroughWaypoint(service istio.Object) {
+	s.parsedMeshResources.ingressUseWaypointLabels[service] = labels{mesh.LabelIngressUseWaypoint: "true"}
 }

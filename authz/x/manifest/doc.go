@@ -20,7 +20,9 @@
 // determine which proxies enforce them, the package also reads Namespaces,
 // Services, ServiceEntries, Gateways, Pods and pod controllers. MeshConfig is
 // read from the istio ConfigMap, from an IstioOperator, or from a standalone
-// document. Objects of other kinds are listed in [Set.IgnoredInputs].
+// document. Routes are read as package mesh describes. Other objects that can
+// affect a request are listed in [Set.Unknowns], and the rest in
+// [Set.IgnoredInputs].
 //
 // # Errors
 //

@@ -11,6 +11,7 @@ import (
 	meshconfig "istio.io/api/mesh/v1alpha1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A directory can contain several definitions of one object, for example for
@@ -43,6 +44,7 @@ func (t DuplicateObjectConflict) String() string {
 type firstDefinitionLocation struct {
 	SourceLocation
 	indexInManifestList int // in the Set's list; policies and Gateways only
+	deployment          string
 }
 
 const duplicateDefinitionHint = "pass only the manifests that are applied together"
@@ -60,6 +62,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
 			duplicateDefinitionHint)
 		o.objectDecoder.errs[len(o.objectDecoder.errs)-1].conflictingFile = o.firstDefinition.File
+		o.errs[len(o.errs)-1].conflictingDirs = [2]string{o.firstDefinition.deployment, r.placement.deployment}
 	}
 	return true
 }
@@ -131,12 +134,16 @@ func (r *manifestReader) resolveServices() {
 	for i := range r.loadedManifests.parsedMeshResources.services {
 		s := &r.loadedManifests.parsedMeshResources.services[i]
 		s.Waypoint = r.loadedManifests.parsedMeshResources.resolveWaypoint(s.Namespace, s.labels)
-		_, own := s.labels[labelUseWaypoint]
+		w := r.loadedManifests.parsedMeshResources.labeledWaypoint(s.Namespace, s.labels)
+		if s.Waypoint == nil && w != nil {
+			r.loadedManifests.parsedMeshResources.rejectingWaypoints[s.Object] = w
+		}
+		_, own := s.labels[mesh.LabelUseWaypoint]
 		s.WaypointUnknown = !own && !r.loadedManifests.parsedMeshResources.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
 			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
 				maps.Equal(other.targetPorts, s.targetPorts) &&
-				other.labels[labelIngressUseWaypoint] == s.labels[labelIngressUseWaypoint]
+				other.labels[mesh.LabelIngressUseWaypoint] == s.labels[mesh.LabelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
 				r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
@@ -147,8 +154,8 @@ func (r *manifestReader) resolveServices() {
 			continue
 		}
 		first[s.Object] = placed{s, len(m.Services)}
-		if value, own := s.labels[labelIngressUseWaypoint]; own {
-			r.loadedManifests.parsedMeshResources.ingressUseWaypointLabels[s.Object] = value
+		if _, own := s.labels[mesh.LabelIngressUseWaypoint]; own {
+			r.loadedManifests.parsedMeshResources.ingressUseWaypointLabels[s.Object] = s.labels
 		}
 		for port, to := range s.targetPorts {
 			r.loadedManifests.parsedMeshResources.targetPortMappings[portResolutionKey{s.Object, port}] = to
@@ -194,6 +201,7 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 					"its pods may match either " +
 						"definition"})
 		}
+		r.loadedManifests.podTemplates[workloadObject(w.Namespace, w.Name)] = w.template
 		versions[key] = append(versions[key], len(m.Workloads))
 		m.Workloads = append(m.Workloads, w.Workload)
 	}

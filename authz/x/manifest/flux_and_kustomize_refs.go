@@ -15,10 +15,6 @@ import (
 
 const fluxAPIGroupPrefix = "kustomize.toolkit.fluxcd.io/"
 
-// A dirAppliedByFlux is a directory that Flux applies, together with its
-// targetNamespace.
-type dirAppliedByFlux struct{ dir, namespace string }
-
 // absPath returns path as an absolute path, which is the key under which the
 // walker tracks it.
 func (w *inputFileWalker) absPath(path string) string {
@@ -41,18 +37,18 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 
 // followKustomizeAndFluxReferences adds to the input all files and directories
 // that are referenced by the kustomizations and Flux Kustomizations found so
-// far. The lists w.foundFiles and w.unbuiltKustomizationDirs grow while it
+// far. The lists w.foundFiles and w.kustomizationDirs grow while it
 // runs.
 func (w *inputFileWalker) followKustomizeAndFluxReferences(root string) {
-	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.unbuiltKustomizationDirs); {
-		if files < len(w.foundFiles) {
-			name := w.foundFiles[files].name
-			w.followFluxKustomizations(root, name, filepath.Dir(name), readFileWithinLimit(name))
-			files++
+	for w.followedFiles < len(w.foundFiles) || w.followedDirs < len(w.kustomizationDirs) {
+		if w.followedFiles < len(w.foundFiles) {
+			name := w.foundFiles[w.followedFiles].name
+			w.followApplications(root, name, filepath.Dir(name), readFileWithinLimit(name))
+			w.followedFiles++
 			continue
 		}
-		dir := w.unbuiltKustomizationDirs[dirs]
-		dirs++
+		dir := w.kustomizationDirs[w.followedDirs]
+		w.followedDirs++
 		for _, e := range kustomizationResources(readKustomization(dir)) {
 			path := filepath.Join(dir, e.scalarText)
 			switch info, err := os.Stat(path); {
@@ -73,12 +69,21 @@ func kustomizationResources(k *documentNode) []*documentNode {
 		k.memberValue("components").elements())
 }
 
+// followApplications adds to the input the directories that Flux and Argo CD
+// apply. See followFluxKustomizations for the parameters.
+func (w *inputFileWalker) followApplications(root, file, dir string, text []byte) {
+	if w.resultReceiver.options.SkipUnreadableInput {
+		w.followFluxKustomizations(root, file, dir, text)
+		w.followArgoApplications(root, file, dir, text)
+	}
+}
+
 // followFluxKustomizations adds to the input the directories that Flux
 // Kustomization objects apply. The argument text holds the contents of the
 // named file, which is in the directory dir. The argument root is the path
 // passed to Load under which the file was found.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
-	if !w.resultReceiver.options.SkipUnreadableInput || !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
+	if !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
 	}
 	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
@@ -117,15 +122,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 			}
 			continue
 		}
-		app := dirAppliedByFlux{w.absPath(target), namespace}
-		if w.fluxKustomizationDirs[app] || w.isExcludedOrInExcludedDir(target) ||
-			w.isExcluded(target+messageSuffixForKustomizeOutput) {
-			continue
-		}
-		w.fluxKustomizationDirs[app] = true
-		if w.walkedDirs[app.dir] || !w.buildKustomization(root, target, namespace) {
-			w.walkDir(target)
-		}
+		w.addAppliedDir(appliedDir{target, placement{deployment: target, override: namespace}})
 	}
 }
 
@@ -157,72 +154,6 @@ func (w *inputFileWalker) resolveFluxPath(root, dir, path string) string {
 		}
 		dir = filepath.Join(dir, "..")
 	}
-}
-
-// namespacesOfFiles returns a map from each manifest file to the namespaces
-// that kustomize or Flux deploys it into. A file has several namespaces if
-// several kustomizations include it. The namespace "" means that the objects
-// keep their own metadata.namespace. If nested kustomizations each set a
-// namespace, the outermost one is used, as in kustomize.
-func (w *inputFileWalker) namespacesOfFiles() map[string][]string {
-	namespaces := map[string][]string{}
-	visited := map[dirAppliedByFlux]bool{}
-	var visit func(path, namespace string)
-	visit = func(path, namespace string) {
-		if visited[dirAppliedByFlux{path, namespace}] {
-			return
-		}
-		visited[dirAppliedByFlux{path, namespace}] = true
-		if !w.walkedDirs[path] {
-			namespaces[path] = append(namespaces[path], namespace)
-			return
-		}
-		if k := readKustomization(path); k != nil {
-			for _, e := range kustomizationResources(k) {
-				visit(filepath.Join(path, e.scalarText), cmp.Or(namespace, k.stringField("namespace")))
-			}
-			return
-		}
-		entries, _ := os.ReadDir(path) //nolint:errcheck // The walker has reported the error.
-		for _, e := range entries {
-			visit(filepath.Join(path, e.Name()), namespace)
-		}
-	}
-	referenced := map[string]bool{}
-	for app := range w.fluxKustomizationDirs {
-		referenced[app.dir] = true
-		visit(app.dir, app.namespace)
-	}
-	for _, dir := range w.unbuiltKustomizationDirs {
-		for _, e := range kustomizationResources(readKustomization(dir)) {
-			referenced[w.absPath(filepath.Join(dir, e.scalarText))] = true
-		}
-	}
-	for _, dir := range w.unbuiltKustomizationDirs {
-		if !referenced[w.absPath(dir)] {
-			visit(w.absPath(dir), "")
-		}
-	}
-	for _, list := range namespaces {
-		slices.Sort(list)
-	}
-	return namespaces
-}
-
-// recordIfNotInKustomization records a policy file that the kustomization in
-// its directory does not list. The file is still read, because it may be
-// applied by other means.
-func (w *inputFileWalker) recordIfNotInKustomization(file string) {
-	if !w.resultReceiver.options.SkipUnreadableInput || readKustomization(filepath.Dir(file)) == nil ||
-		!textDefinesIstioPolicies(readFileWithinLimit(file)) {
-		return
-	}
-	w.enqueue(func(r *manifestReader) {
-		r.recordSkippedManifest(SkippedManifest{
-			File: file, ImpactOnAuthorization: ImpactEnforcingProxies,
-			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
-		}, []byte(filepath.Base(file)))
-	})
 }
 
 // withNamespace returns a copy of the object n, moved to the namespace that a
@@ -265,19 +196,20 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
 			skip := SkippedManifest{
-				File: file, Line: patch.line, ImpactOnAuthorization: ImpactPolicy, kustomizationDir: dir,
+				File: file, Line: patch.line, ImpactOnAuthorization: ImpactPolicy,
 				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 				Reason:          "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
 			text := patch.toJSON()
 			if path := filepath.Join(dir, patchEntryFilePath(patch)); dir != "" {
 				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
-					dir + "`, or use --variant " + dir + " if all its resources are local"
+					dir + "` instead"
 				if data := readFileWithinLimit(path); data != nil {
 					skip.File, skip.Line, text = path, 0, append(text, data...)
 				}
 			}
-			if securityKindPattern.Match(text) && !w.isExcluded(skip.File) {
+			if (securityKindPattern.Match(text) || enforcingProxySettingsPattern.Match(text)) &&
+				!w.isExcluded(skip.File) {
 				found = true
 				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, text) })
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // Ingress and egress gateways exist in two forms. One is a Gateway API Gateway,
@@ -61,7 +62,7 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 func (s *Set) SelectorMatchesGatewayPods(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
 		return g.Namespace == namespace && !g.IsWaypoint() &&
-			matchesSelector(selector, s.GatewayLabels(g.Namespace, g.Name))
+			mesh.Selects(selector, s.GatewayLabels(g.Namespace, g.Name))
 	})
 }
 
@@ -70,7 +71,7 @@ func (m *parsedMeshResources) isIstioGatewayPod(podLabels labels) bool {
 		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
 		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
 		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.istioGatewaySelectors, func(selector labels) bool {
-		return matchesSelector(selector, podLabels)
+		return mesh.Selects(selector, podLabels)
 	})
 }
 
@@ -87,13 +88,4 @@ func isGatewayName(name string) bool {
 // account of a gateway in Istio's own manifests.
 func IsGatewayServiceAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
-}
-
-func matchesSelector(selector, podLabels labels) bool {
-	for k, v := range selector {
-		if got, ok := podLabels[k]; !ok || got != v {
-			return false
-		}
-	}
-	return true
 }

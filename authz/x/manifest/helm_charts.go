@@ -53,7 +53,7 @@ func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []template
 		if bytes.Contains(text, []byte("{{")) && scope.action != "" {
 			scope.action = "ALLOW" // The action field may be conditional.
 		}
-		scope.namespace = emptyIfHasTemplateVariable(cmp.Or(r.namespaceOverride, scope.namespace))
+		scope.namespace = emptyIfHasTemplateVariable(cmp.Or(r.placement.override, scope.namespace))
 		scopes = append(scopes, scope)
 	}
 	return scopes

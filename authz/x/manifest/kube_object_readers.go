@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A kubeKindReader describes how to read one supported Kubernetes kind, such as
@@ -104,7 +106,10 @@ func (r *manifestReader) objectOriginOf(o *kubeObject) objectSourceFileInfo {
 // readObject reads the Kubernetes object n. The parameters kind and version are
 // the defaults for an item of a typed list that omits them.
 func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, version string) {
-	n = withNamespace(n, r.namespaceOverride)
+	n = withNamespace(n, r.placement.override)
+	if n.memberValue("metadata").stringField("namespace") == "" && n.stringField("kind") != "Namespace" {
+		n = withNamespace(n, r.placement.fallback)
+	}
 	o := &kubeObject{objectDecoder: objectDecoder{root: n, fieldCache: r.structFieldCache}, location: at, rootNode: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicyKind(kind) {
@@ -116,6 +121,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	if v := n.stringField("apiVersion"); v != "" {
 		o.APIVersion = v
 	}
+	r.recordDeployed(n, o.Kind)
 	h, known := r.kindHandlerFor(o)
 	if !known {
 		r.collectErrors(at, o.readMetadataAndReturnDisplayName(n), &o.objectDecoder)
@@ -142,7 +148,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 			o.firstDefinition = &first
 		} else {
 			r.firstDefinitionByObject[key] = firstDefinitionLocation{
-				o.location, r.loadedManifests.indexForNextObjectOfKind(o.Kind),
+				o.location, r.loadedManifests.indexForNextObjectOfKind(o.Kind), r.placement.deployment,
 			}
 		}
 	}
@@ -174,6 +180,9 @@ func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 		return
 	}
 	r.loadedManifests.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	if isPolicyKind(o.Kind) {
+		r.unplacedPolicies = append(r.unplacedPolicies, r.newMeshObject(o.location, o.rootNode, o.Kind))
+	}
 	if !r.readersByKubernetesKind[o.Kind].affectsWherePoliciesApply {
 		r.loadedManifests.objectsWithoutNamespace["Workload/"] = true
 	}
@@ -263,12 +272,23 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 		r.readPeerAuthentication(o.location, o.rootNode)
 		return h, false
 	}
-	if read := routingKindReaders[group+"/"+o.Kind]; read != nil {
-		read(r, o.location, o.rootNode)
+	name := o.readMetadataAndReturnDisplayName(o.rootNode)
+	switch {
+	case mesh.IsMeshGroup(group):
+		if r.readMeshObject(o.location, o.rootNode, o.Kind) {
+			return h, false
+		}
+	case group == "networking.k8s.io" && o.Kind == "NetworkPolicy":
+		r.readNetworkPolicy(o.rootNode)
+	default:
+		r.readWrapper(o)
 	}
-	r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode),
-		"does not affect authorization")
+	r.recordUnusedFileOrObject(o.location, name, "does not affect authorization")
 	return h, false
+}
+
+func (r *manifestReader) namespaceOf(n *documentNode) string {
+	return cmp.Or(n.memberValue("metadata").stringField("namespace"), r.options.Namespace)
 }
 
 func (h kubeKindReader) apiVersions() string {

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // Options configures [Load] and [Read].
@@ -30,23 +31,21 @@ type Options struct {
 	// Exclude lists files and directories that Load skips. Each entry is a
 	// path, a base name, or a [path.Match] pattern for either.
 	Exclude []string
-	// BuildKustomization builds the kustomization in a directory that was
-	// passed to Load. If BuildKustomization is nil or returns an error, the
+	// BuildKustomization builds the kustomization in a directory. It may be called
+	// several times for one directory. If BuildKustomization is nil or returns an error, the
 	// directory's files are read unmodified.
 	BuildKustomization func(folder string) ([]byte, error)
 	// SkipUnreadableInput makes Load skip unreadable input that it finds in
 	// directories, even if that input could change a decision. Such input is
 	// listed in [Set.SkippedInputs], which the caller must report. If
 	// SkipUnreadableInput is false, it is an error. SkipUnreadableInput also
-	// makes Load follow the paths of Flux Kustomizations.
+	// makes Load read only what kustomize, Flux and Argo CD would deploy.
 	SkipUnreadableInput bool
-	// BuildOverlays makes [LoadPerOverlay] build each kustomization in a
-	// subdirectory that patches policies, and return it as an additional
-	// variant.
-	BuildOverlays bool
 	// Cache, if non-nil, keeps parsed input for later calls. It must not be
 	// used by concurrent calls.
 	Cache *ParseCache
+
+	skippedDeployments []string // those of other variants
 }
 
 // maxInputBytes limits the total size of all input files. The limit exceeds the
@@ -74,8 +73,8 @@ func Load(paths []string, o Options) (*Set, error) {
 		patchFiles:         map[string]bool{},
 		excludePatterns:    o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
-	w.walkedDirs, w.seenFilesByAbsPath, w.fluxKustomizationDirs = map[string]bool{}, map[string]bool{},
-		map[dirAppliedByFlux]bool{}
+	w.walkedDirs, w.seenFilesByAbsPath = map[string]bool{}, map[string]bool{}
+	w.included = map[string]map[string]bool{}
 	var err error
 	if w.workDir, err = os.Getwd(); err != nil {
 		return nil, Errors{{SourceLocation: SourceLocation{File: "."}, Problem: errorWithoutPath(err)}}
@@ -121,10 +120,14 @@ type inputFileWalker struct {
 
 	workDir                        string
 	walkedDirs, seenFilesByAbsPath map[string]bool // keyed by absolute path
-	// Directories that were not built.
-	unbuiltKustomizationDirs []string
-	// Applied by Flux Kustomizations.
-	fluxKustomizationDirs map[dirAppliedByFlux]bool
+	// kustomizationDirs and appliedDirs list the directories under the current
+	// input path that have a kustomization, and that Flux or Argo CD applies.
+	kustomizationDirs []string
+	appliedDirs       []appliedDir
+	included          map[string]map[string]bool // see includedBy
+	// followedFiles and followedDirs count the foundFiles and kustomizationDirs
+	// whose references have been followed.
+	followedFiles, followedDirs int
 }
 
 // A pendingManifestFile is an input file that has been found but not read yet.
@@ -173,11 +176,11 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 	switch {
 	case err != nil:
 		w.enqueueError(path, errorWithoutPath(err))
-	case info.IsDir() && w.buildKustomization(path, path, ""):
+	case info.IsDir() && w.buildKustomization(path, path, placement{}):
 		w.readFoundFiles(path)
 	case info.IsDir():
 		found := w.fileCount
-		w.walkDir(path)
+		w.walkDir(filepath.Clean(path))
 		w.readFoundFiles(path)
 		if w.fileCount == found {
 			if readKustomization(path) != nil {
@@ -190,7 +193,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 		}
 	case w.countTowardInputSizeLimit(path, info.Size()):
 		w.readFile(path, false)
-		w.followFluxKustomizations(filepath.Dir(path), path, filepath.Dir(path), readFileWithinLimit(path))
+		w.followApplications(filepath.Dir(path), path, filepath.Dir(path), readFileWithinLimit(path))
 		w.readFoundFiles(filepath.Dir(path))
 	}
 }
@@ -205,36 +208,42 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 }
 
 // readFoundFiles reads the manifest files that the scan of the directory root
-// found. It also reads the files that kustomizations and Flux resources among
-// them refer to. If kustomize or Flux deploys a file into several namespaces,
-// the file is read once for each namespace.
+// found, and those that kustomizations, Flux and Argo CD refer to. A file is
+// read once for each of its placements.
 func (w *inputFileWalker) readFoundFiles(root string) {
-	var applied map[string][]string
+	var placements map[string][]placement
+	var deployed map[string]bool
 	if w.resultReceiver.options.SkipUnreadableInput {
-		w.followKustomizeAndFluxReferences(root)
-		applied = w.namespacesOfFiles()
+		placements = w.planDeployments(root)
+		deployed = w.deployedFiles(root)
+	} else {
+		for _, dir := range w.kustomizationDirs {
+			w.recordUnbuilt(dir, placement{})
+		}
 	}
 	for _, f := range w.foundFiles {
-		if w.patchFiles[filepath.Clean(f.name)] {
+		all := placements[w.absPath(f.name)]
+		switch {
+		case w.patchFiles[filepath.Clean(f.name)]:
 			w.enqueue(func(r *manifestReader) {
 				r.recordNonManifestInput(SourceLocation{File: f.name}, "file", "is a kustomize patch")
 			})
 			continue
+		case all == nil && placements != nil && w.belongsToKustomization(f.name):
+			w.recordIfLeftOut(f.name, deployed)
+		case all == nil:
+			all = []placement{{}}
 		}
-		namespaces := applied[w.absPath(f.name)]
-		if namespaces == nil {
-			namespaces = []string{""}
-			w.recordIfNotInKustomization(f.name)
-		}
-		for _, namespace := range namespaces {
+		for _, at := range all {
 			if w.countTowardInputSizeLimit(f.name, f.size) {
-				w.enqueue(func(r *manifestReader) { r.namespaceOverride = namespace })
+				w.enqueue(func(r *manifestReader) { r.placement = at })
 				w.readFile(f.name, true)
 			}
 		}
 	}
-	w.enqueue(func(r *manifestReader) { r.namespaceOverride = "" })
-	w.foundFiles, w.unbuiltKustomizationDirs = nil, nil
+	w.enqueue(func(r *manifestReader) { r.placement = placement{} })
+	w.foundFiles, w.kustomizationDirs, w.appliedDirs = nil, nil, nil
+	w.followedFiles, w.followedDirs = 0, 0
 }
 
 // countTowardInputSizeLimit adds the size of a manifest file to the total size
@@ -352,9 +361,10 @@ type manifestReader struct {
 	deferredEnvoyConfigs []parsedDocument // Envoy configs found in subdirectories
 	structFieldCache     structFieldCache
 
-	// namespaceOverride is the namespace that a kustomization sets for the
-	// current file.
-	namespaceOverride        string
+	placement                placement // of the current file
+	deployed                 map[string]*deploymentContent
+	meshConfigDeployment     string
+	unplacedPolicies         []*meshObject       // those without a namespace
 	valuesByTemplateVariable map[string][]string // possible values of ${...} placeholders
 }
 
@@ -369,15 +379,19 @@ func newManifestReader(o Options) *manifestReader {
 		fieldLineFinder:         &fieldLineFinder{},
 		structFieldCache:        structFieldCache{},
 	}
+	r.loadedManifests.routing = newRouting()
+	r.deployed = map[string]*deploymentContent{}
+	r.loadedManifests.podTemplates = map[istio.Object]PodTemplate{}
 	r.valuesByTemplateVariable = map[string][]string{}
 	r.loadedManifests.objectsWithoutNamespace = map[string]bool{}
 	r.loadedManifests.parsedMeshResources = parsedMeshResources{
 		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
 		targetPortMappings:       map[portResolutionKey]string{},
-		ingressUseWaypointLabels: map[istio.Object]string{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		rewriteRoutesByService:         map[istio.Object][]*URLRewriteRoute{},
-		routeMatchesByParentRefAndHost: map[string]*[]routeMatch{},
-		podLabelsByGateway:             map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
+		ingressUseWaypointLabels: map[istio.Object]labels{}, serviceAddresses: map[istio.Object]netip.Addr{},
+		serviceEntryHosts: map[istio.Object][]string{}, sniffedPorts: map[portResolutionKey]bool{},
+		unlabeledNamespaces: map[string]bool{}, allowedRoutes: map[istio.Object]mesh.AllowedRoutes{},
+		rejectingWaypoints: map[istio.Object]*istio.Object{},
+		podLabelsByGateway: map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -402,8 +416,8 @@ func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reas
 
 func (r *manifestReader) finishManifestSet() (*Set, error) {
 	r.readDeferredEnvoyConfigs()
+	r.reportCompetingDeployments()
 	if r.reportRelevantDeferredErrors(); len(r.errors) == 0 {
-		r.savePodAnnotations()
 		r.resolveWaypoints()
 	}
 	if len(r.errors) > 0 {

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"path/filepath"
@@ -20,9 +21,6 @@ type OverlayManifests struct {
 	// OverlayPath is the directory or file that identifies the variant. It is
 	// empty if the input has no conflicting definitions.
 	OverlayPath string
-	// IsKustomizeBuildOutput is true if the variant is the output of the
-	// kustomization in OverlayPath.
-	IsKustomizeBuildOutput bool
 	*Set
 }
 
@@ -40,80 +38,10 @@ const maxLoadedOverlays = 30
 // LoadPerOverlay returns an error if there are more than 30 overlays, or if a
 // single file contains conflicting definitions.
 func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
-	if overlay := findOverlay(paths, dir); overlay != "" && o.BuildKustomization != nil {
-		set, err := loadOverlay(paths, o, overlay)
-		return []OverlayManifests{{overlay, true, set}}, err
-	}
-	all, err := loadEachOverlaySeparately(paths, o, dir)
-	if err != nil || !o.BuildOverlays || o.BuildKustomization == nil || dir != "" {
-		return all, err
-	}
-	done := map[string]bool{}
-	for _, v := range all {
-		for _, overlay := range v.unbuiltOverlaysPatchingPolicies {
-			// Load already builds a directory that was named explicitly, if it
-			// can.
-			if done[overlay] || slices.Contains(paths, overlay) {
-				continue
-			}
-			done[overlay] = true
-			// Otherwise the overlay stays in UnbuiltKustomizations, about which
-			// users are warned.
-			if set, err := loadOverlay(paths, o, overlay); err == nil &&
-				len(set.unbuiltOverlaysPatchingPolicies) == 0 {
-				all = append(all, OverlayManifests{overlay, true, set})
-			}
-		}
-	}
-	// The patches of a built overlay, and of its bases and components, are
-	// covered by its variant.
-	covered := map[string]bool{}
-	for _, v := range all {
-		if v.IsKustomizeBuildOutput {
-			maps.Copy(covered, loadKustomizeSources(v.OverlayPath).visitedDirs)
-		}
-	}
-	for _, v := range all {
-		v.SkippedInputs = slices.DeleteFunc(v.SkippedInputs, func(k SkippedManifest) bool {
-			return k.kustomizationDir != "" && covered[filepath.Clean(k.kustomizationDir)]
-		})
-	}
-	return all, nil
-}
-
-// findOverlay returns the path of the kustomize overlay dir, which must be
-// inside one of the input paths. The argument dir may be a full path or
-// relative to an input path. The result is "" unless the directory has a
-// kustomization that patches policies.
-func findOverlay(paths []string, dir string) string {
-	for _, path := range paths {
-		for _, overlay := range []string{filepath.Join(path, dir), dir} {
-			within, err := filepath.Rel(path, overlay)
-			if dir == "" || err != nil || !filepath.IsLocal(within) {
-				continue
-			}
-			if merged, others := readKustomizationPolicyPatches(overlay); len(merged)+len(others) > 0 {
-				return filepath.Clean(overlay)
-			}
-		}
-	}
-	return ""
-}
-
-// loadOverlay loads the output of the kustomization in overlay instead of the
-// input path that contains it. All other input paths are loaded unchanged.
-func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
-	others := slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
-		within, err := filepath.Rel(path, overlay)
-		// Standard input can be read only once.
-		return path == "-" && o.BuildOverlays || err == nil && filepath.IsLocal(within)
-	})
-	return Load(append(others, overlay), o)
-}
-
-func loadEachOverlaySeparately(paths []string, o Options, dir string) ([]OverlayManifests, error) {
 	set, err := Load(paths, o)
-	v := multiEnvironmentLoader{dirsDefiningSameObjects: map[[2]string]bool{}}
+	v := multiEnvironmentLoader{
+		dirsDefiningSameObjects: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
+	}
 	if err == nil { // no conflicts, so there is one variant
 		return []OverlayManifests{{Set: set}}, nil
 	}
@@ -124,11 +52,10 @@ func loadEachOverlaySeparately(paths []string, o Options, dir string) ([]Overlay
 		o.Cache = NewParseCache()
 	}
 	var out []OverlayManifests
-	done := map[string]bool{}
 	for {
 		variantDir := dir // if dir is set, the loop runs once
 		for _, f := range v.conflictingDirs {
-			if dir == "" && !done[f] {
+			if dir == "" && !v.loaded[f] {
 				variantDir = f
 				break
 			}
@@ -153,7 +80,7 @@ func loadEachOverlaySeparately(paths []string, o Options, dir string) ([]Overlay
 			return nil, err
 		}
 		for _, f := range taken {
-			done[f] = true
+			v.loaded[f] = true
 		}
 		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
@@ -182,6 +109,8 @@ func (e *UnknownOverlayError) Error() string {
 type multiEnvironmentLoader struct {
 	conflictingDirs         []string // in input order
 	dirsDefiningSameObjects map[[2]string]bool
+	deployments             map[string]bool // the conflictingDirs that are deployments
+	loaded                  map[string]bool // those that an earlier variant includes
 }
 
 // recordDirsWithDuplicateObjects extracts from the load error err the pairs of
@@ -195,10 +124,16 @@ func (v *multiEnvironmentLoader) recordDirsWithDuplicateObjects(err error) bool 
 		return false
 	}
 	for _, e := range all {
-		if e.conflictingFile == "" || e.conflictingFile == e.File {
+		a, b := e.conflictingDirs[0], e.conflictingDirs[1]
+		if a == b && (e.conflictingFile == "" || e.conflictingFile == e.File) {
 			return false
 		}
-		a, b := cutPathsAfterFirstDifference(e.conflictingFile, e.File)
+		cutA, cutB := cutPathsAfterFirstDifference(e.conflictingFile, e.File)
+		if a == b {
+			a, b = "", ""
+		}
+		v.deployments[a], v.deployments[b] = true, true
+		a, b = cmp.Or(a, cutA), cmp.Or(b, cutB)
 		for _, f := range []string{a, b} {
 			if !slices.Contains(v.conflictingDirs, f) {
 				v.conflictingDirs = append(v.conflictingDirs, f)
@@ -232,7 +167,20 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 ) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
-		for _, f := range v.conflictingDirs {
+		// Prefer the same environment of other applications, and then those
+		// that no variant has covered yet.
+		rank := func(dir string) int {
+			switch {
+			case filepath.Base(dir) == filepath.Base(variantDir):
+				return 0
+			case !v.loaded[dir]:
+				return 1
+			}
+			return 2
+		}
+		for _, f := range slices.SortedStableFunc(slices.Values(v.conflictingDirs), func(a, b string) int {
+			return rank(a) - rank(b)
+		}) {
 			switch {
 			case f == variantDir:
 			case slices.ContainsFunc(taken, func(t string) bool { return v.dirsDefiningSameObjects[[2]string{t, f}] }):
@@ -242,7 +190,13 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 			}
 		}
 		with := o
-		with.Exclude = slices.Concat(o.Exclude, slices.Sorted(maps.Keys(left)))
+		for _, f := range slices.Sorted(maps.Keys(left)) {
+			if v.deployments[f] {
+				with.skippedDeployments = append(with.skippedDeployments, f)
+			} else {
+				with.Exclude = append(slices.Clip(with.Exclude), f)
+			}
+		}
 		known := len(v.dirsDefiningSameObjects)
 		set, err := Load(paths, with)
 		if err == nil {

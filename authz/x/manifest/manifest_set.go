@@ -11,7 +11,7 @@ import (
 )
 
 // A Set holds the policies and mesh configuration read from the input. It is
-// not modified after [Load] returns.
+// not modified after [Load] returns, except where a field says so.
 type Set struct {
 	// Policies and Authentications are in input order.
 	Policies        []Policy
@@ -46,12 +46,22 @@ type Set struct {
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
 	UnbuiltKustomizations []string
-	// unbuiltOverlaysPatchingPolicies lists the unbuilt kustomizations that
-	// patch policies.
-	unbuiltOverlaysPatchingPolicies []string
+	// Unknowns lists the objects whose effect on requests is not predicted.
+	Unknowns []*Unknown
+	// NetworkPolicies is in input order.
+	NetworkPolicies []NetworkPolicy
+	// AbsentGateways lists Gateways that are known not to exist, such as those
+	// that only the other side of a diff defines. The caller may set it.
+	AbsentGateways []istio.Gateway
+	// HasAllAuthentications is true if a RequestAuthentication that is not in the
+	// input does not exist. That is assumed if the input has Namespaces, Services
+	// and workloads. The caller may set it.
+	HasAllAuthentications bool
+
+	routing routing
 
 	peerAuthentications map[string][]peerAuthentication // by namespace
-	podAnnotations      map[istio.Object]labels         // by workload
+	podTemplates        map[istio.Object]PodTemplate    // by workload
 
 	objectsWithoutNamespace map[string]bool // see HasObjectWithoutNamespace
 

@@ -10,20 +10,10 @@ import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// Labels that determine which proxies serve a Service or workload.
-const (
-	labelUseWaypoint        = "istio.io/use-waypoint"
-	labelUseWaypointNS      = "istio.io/use-waypoint-namespace"
-	labelWaypointFor        = "istio.io/waypoint-for"
-	labelDataplaneMode      = "istio.io/dataplane-mode"
-	labelInjection          = "istio-injection"
-	labelRevision           = "istio.io/rev"
-	labelInject             = "sidecar.istio.io/inject" // also an annotation
-	labelTemplateHash       = "pod-template-hash"
-	labelIngressUseWaypoint = "istio.io/ingress-use-waypoint"
-)
+const labelTemplateHash = "pod-template-hash"
 
 type labels = map[string]string
 
@@ -40,17 +30,19 @@ type parsedMeshResources struct {
 	services              []parsedService
 	workloads             []parsedWorkload
 	targetPortMappings    map[portResolutionKey]string
-	// ingressUseWaypointLabels holds the value of the
-	// istio.io/ingress-use-waypoint label of each Service that has it.
-	ingressUseWaypointLabels map[istio.Object]string
+	// ingressUseWaypointLabels holds the labels of each Service that has
+	// istio.io/ingress-use-waypoint.
+	ingressUseWaypointLabels map[istio.Object]labels
 	serviceAddresses         map[istio.Object]netip.Addr
-	istioGatewaySelectors    []labels                            // pod labels of classic gateways
-	rewriteRoutesByService   map[istio.Object][]*URLRewriteRoute // by destination Service
-	// HTTPRoute matches by parents and hosts.
-	routeMatchesByParentRefAndHost map[string]*[]routeMatch
-	errorsOfInvalidObjects         map[istio.Object]*Error // see Set.InvalidObjects
-	trafficPeers                   clientAndDestinationIndex
-	podLabelsByGateway             map[istio.Object]labels // labels that a Gateway's pods inherit
+	istioGatewaySelectors    []labels // pod labels of classic gateways
+	serviceEntryHosts        map[istio.Object][]string
+	sniffedPorts             map[portResolutionKey]bool
+	unlabeledNamespaces      map[string]bool                     // see Set.MayBeLabeled
+	allowedRoutes            map[istio.Object]mesh.AllowedRoutes // by Gateway
+	rejectingWaypoints       map[istio.Object]*istio.Object      // by Service
+	errorsOfInvalidObjects   map[istio.Object]*Error             // see Set.InvalidObjects
+	trafficPeers             clientAndDestinationIndex
+	podLabelsByGateway       map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // A portResolutionKey is the map key for resolving a Service port to a
@@ -76,8 +68,7 @@ type parsedService struct {
 type parsedWorkload struct {
 	istio.Workload
 	location           SourceLocation
-	annotations        labels
-	podSpec            podSpec
+	template           PodTemplate
 	hasOwnerReferences bool // has ownerReferences
 }
 
@@ -88,6 +79,12 @@ func (r *manifestReader) readNamespace(o *kubeObject) {
 	if r.checkNamespaceConsistent(o) {
 		r.loadedManifests.parsedMeshResources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
 	}
+	// A Namespace that was read from a cluster has all of its labels.
+	if len(meshRelevantNamespaceLabels(o.Metadata.Labels)) == 0 &&
+		o.rootNode.memberValue("metadata").memberValue("uid") == nil {
+		r.loadedManifests.parsedMeshResources.unlabeledNamespaces[o.Metadata.Name] = true
+	}
+	r.readUnknownSettings(o)
 }
 
 func (r *manifestReader) readService(o *kubeObject) {
@@ -99,16 +96,13 @@ func (r *manifestReader) readService(o *kubeObject) {
 		Object:   istio.Object{Kind: "Service", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
 		Selector: spec.Selector, Headless: spec.ClusterIP == "None",
 	}
+	r.readUnknownSettings(o)
 	to := map[string]string{}
 	for _, p := range spec.Ports {
 		if p.Protocol == "UDP" { // mesh proxies do not handle UDP
 			continue
 		}
-		name, _, _ := strings.Cut(p.Name, "-")
-		if strings.HasPrefix(p.Name, "grpc-web") {
-			name = "grpc-web"
-		}
-		s.Ports = append(s.Ports, istio.Port{Number: p.Port, HTTP: isHTTPPort(cmp.Or(p.AppProtocol, name), p.Port)})
+		r.addPort(&s, p.Port, mesh.PortProtocol(p.Port, p.Name, p.AppProtocol))
 		if p.TargetPort != nil && p.TargetPort.scalarText != "" {
 			to[strconv.Itoa(int(p.Port))] = p.TargetPort.scalarText
 		}
@@ -133,6 +127,7 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
 	r.loadedManifests.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
+	r.loadedManifests.parsedMeshResources.serviceEntryHosts[s.Object] = spec.GetHosts()
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
 		if ip, err := netip.ParseAddr(a); err == nil &&
@@ -140,10 +135,11 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 			r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object] = ip
 		}
 	}
+	r.readUnknownSettings(o)
 	to := map[string]string{}
 	for _, p := range spec.GetPorts() {
 		number := uint16(p.GetNumber()) // an out-of-range port matches no request
-		s.Ports = append(s.Ports, istio.Port{Number: number, HTTP: isHTTPPort(p.GetProtocol(), number)})
+		r.addPort(&s, number, mesh.PortProtocol(number, "", p.GetProtocol()))
 		if p.GetTargetPort() != 0 {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
 		}
@@ -152,17 +148,19 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
-// isHTTPPort reports whether Istio's protocol selection treats a port as HTTP.
-// A port with an undeclared protocol is sniffed and counts as HTTP, except for
-// the well-known ports of server-first protocols.
-func isHTTPPort(protocol string, port uint16) bool {
-	switch strings.ToLower(protocol) {
-	case "http", "http2", "grpc", "grpc-web", "kubernetes.io/h2c", "kubernetes.io/ws":
-		return true
-	case "tcp", "tls", "https", "mongo", "redis", "mysql", "udp", "kubernetes.io/wss":
-		return false
+// addPort adds a port to s. A port whose protocol is sniffed counts as HTTP.
+func (r *manifestReader) addPort(s *istio.Service, number uint16, protocol mesh.Protocol) {
+	s.Ports = append(s.Ports, istio.Port{Number: number, HTTP: protocol != mesh.TCP})
+	if protocol == mesh.Sniffed {
+		key := portResolutionKey{s.Object, strconv.Itoa(int(number))}
+		r.loadedManifests.parsedMeshResources.sniffedPorts[key] = true
 	}
-	return !slices.Contains([]uint16{25, 53, 3306, 27017}, port)
+}
+
+// IsSniffed reports whether a port of service declares no protocol, so that it
+// can carry both HTTP and TCP.
+func (s *Set) IsSniffed(service istio.Object, port uint16) bool {
+	return s.parsedMeshResources.sniffedPorts[portResolutionKey{service, strconv.Itoa(int(port))}]
 }
 
 func (r *manifestReader) readGateway(o *kubeObject) {
@@ -172,12 +170,15 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 	}
 	g := istio.Gateway{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Class: spec.GatewayClassName,
-		For: o.Metadata.Labels[labelWaypointFor],
+		For:            o.Metadata.Labels[mesh.LabelWaypointFor],
+		ServiceAccount: o.Metadata.Annotations["gateway.istio.io/service-account"],
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
 		return first < len(r.loadedManifests.Mesh.Gateways) && r.loadedManifests.Mesh.Gateways[first] == g
 	}) {
 		r.loadedManifests.Mesh.Gateways = append(r.loadedManifests.Mesh.Gateways, g)
+		r.loadedManifests.parsedMeshResources.allowedRoutes[istio.Object{Namespace: g.Namespace, Name: g.Name}] =
+			allowedRoutes(o.Spec)
 		given := o.Metadata.Labels
 		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
@@ -218,7 +219,9 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			r.loadedManifests.parsedMeshResources.istioGatewaySelectors,
 			meta.Labels)
 	}
+	template := PodTemplate{Kind: o.Kind, Annotations: meta.Annotations, HostNetwork: pod.HostNetwork}
 	for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
+		template.HasProxy = template.HasProxy || c.Name == "istio-proxy"
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
 				at, to := portResolutionKey{workloadObject(meta.Namespace, meta.Name), name},
@@ -236,7 +239,7 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			istio.Workload{
 				Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
 				ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
-			}, o.location, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
+			}, o.location, template, len(o.Metadata.OwnerReferences) > 0,
 		})
 	r.loadedManifests.parsedMeshResources.trafficPeers.addPodOrCronJob(o,
 		r.loadedManifests.parsedMeshResources.workloads[len(r.loadedManifests.parsedMeshResources.workloads)-1])
@@ -272,6 +275,10 @@ func (r *manifestReader) resolveWaypoints() {
 	}
 	r.resolveServices()
 	r.addDistinctWorkloadsToMesh()
+	r.loadedManifests.HasAllAuthentications = len(m.Services) > 0 && len(m.Workloads) > 0 &&
+		len(r.loadedManifests.parsedMeshResources.namespaceLabels) > 0
+	r.findUnlabeledNamespaces()
+	r.recordUnplacedPolicies()
 	r.loadedManifests.parsedMeshResources.services, r.loadedManifests.parsedMeshResources.workloads = nil, nil
 }
 
@@ -321,15 +328,10 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 }
 
 // IngressUsesWaypoint reports whether ingress gateways send traffic for service
-// through its waypoint. They do so only if the istio.io/ingress-use-waypoint
-// label on the Service or its Namespace enables it.
+// through its waypoint.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	value, own := s.parsedMeshResources.ingressUseWaypointLabels[service]
-	if !own {
-		value = s.parsedMeshResources.namespaceLabels[service.Namespace][labelIngressUseWaypoint]
-	}
-	uses, err := strconv.ParseBool(value)
-	return err == nil && uses
+	m := &s.parsedMeshResources
+	return mesh.IngressUsesWaypoint(m.ingressUseWaypointLabels[service], m.namespaceLabels[service.Namespace])
 }
 
 // NamespaceDataplaneMode returns the data plane mode of the pods in namespace
@@ -345,53 +347,32 @@ func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known
 	return s.parsedMeshResources.resolveWaypoint(namespace, nil), s.parsedMeshResources.hasNamespace(namespace)
 }
 
+// resolveWaypoint returns the waypoint of an object in namespace that has the
+// labels own, or nil if it has none.
 func (m *parsedMeshResources) resolveWaypoint(namespace string, own labels) *istio.Object {
-	from := own
-	if _, ok := own[labelUseWaypoint]; !ok {
-		from = m.namespaceLabels[namespace]
+	if waypoint := m.labeledWaypoint(namespace, own); !m.waypointRejects(waypoint, namespace) {
+		return waypoint
 	}
-	name := from[labelUseWaypoint]
-	if name == "" || name == "none" {
-		return nil
-	}
-	return &istio.Object{
-		Group: "gateway.networking.k8s.io", Kind: "Gateway",
-		Namespace: cmp.Or(from[labelUseWaypointNS], namespace), Name: name,
-	}
+	return nil
 }
 
-// dataplaneMode returns the data plane mode of w. It detects a sidecar from the
-// istio-proxy container or from the labels that the injector uses. A sidecar
-// takes precedence over ambient mode, because ztunnel ignores pods that have
-// one.
+func (m *parsedMeshResources) labeledWaypoint(namespace string, own labels) *istio.Object {
+	at, name := mesh.Waypoint(namespace, own, m.namespaceLabels[namespace])
+	if name == "" {
+		return nil
+	}
+	return &istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: at, Name: name}
+}
+
+// dataplaneMode returns the data plane mode of w. It is unknown if it depends on
+// the labels of a Namespace that is not in the input.
 func (m *parsedMeshResources) dataplaneMode(w *parsedWorkload) istio.Mode {
-	ns := m.namespaceLabels[w.Namespace]
-	for _, c := range slices.Concat(w.podSpec.Containers, w.podSpec.InitContainers) {
-		if c.Name == "istio-proxy" {
-			return istio.HasSidecar
-		}
-	}
-	if w.podSpec.HostNetwork {
-		return istio.NotInMesh
-	}
-	inject := cmp.Or(w.Labels[labelInject], w.annotations[labelInject])
-	ambient := cmp.Or(w.Labels[labelDataplaneMode], ns[labelDataplaneMode]) == "ambient"
-	switch {
-	case ns[labelInjection] == "disabled":
-		// The injector is not called, regardless of the pod's labels.
-	case inject == "true", inject != "false" && w.Labels[labelRevision] != "":
-		return istio.HasSidecar
-	case inject != "false" &&
-		(ns[labelInjection] == "enabled" || ns[labelInjection] == "" && ns[labelRevision] != "" && !ambient):
-		return istio.HasSidecar
-	}
-	switch {
-	case ambient:
-		return istio.Ambient
-	case !m.hasNamespace(w.Namespace) && inject != "false" && w.Labels[labelDataplaneMode] == "":
+	mode := w.template.Mode(w.Labels, m.namespaceLabels[w.Namespace])
+	if mode == istio.NotInMesh && !m.hasNamespace(w.Namespace) && w.Labels[mesh.LabelDataplaneMode] == "" &&
+		w.template.Mode(w.Labels, EnrollmentLabels(istio.HasSidecar)) == istio.HasSidecar {
 		return istio.ModeUnknown
 	}
-	return istio.NotInMesh
+	return mode
 }
 
 // hasNamespace reports whether the input defines the Namespace. If it does not,

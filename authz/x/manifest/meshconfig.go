@@ -48,6 +48,7 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 	r.rememberFluxVariableValues(o.rootNode.memberValue("data"))
 	mesh := o.rootNode.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
+		r.readWrapper(o)
 		r.recordUnusedFileOrObject(o.location, o.String(), "does not contain a MeshConfig")
 		return
 	}
@@ -107,10 +108,12 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				duplicateDefinitionHint)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
+			p.errs[len(p.errs)-1].conflictingDirs = [2]string{r.meshConfigDeployment, r.placement.deployment}
 		}
 		return
 	}
 	r.loadedManifests.MeshConfig, r.meshConfigLocation = config, at
+	r.meshConfigDeployment = r.placement.deployment
 }
 
 // policyRelevantFields lists the MeshConfig fields that affect authorization.

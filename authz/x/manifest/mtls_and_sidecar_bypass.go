@@ -2,11 +2,13 @@ package manifest
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // The modes of a PeerAuthentication.
@@ -56,6 +58,9 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 	if r.loadedManifests.peerAuthentications == nil {
 		r.loadedManifests.peerAuthentications = map[string][]peerAuthentication{}
 	}
+	if n.memberValue("metadata").stringField("namespace") == "" && r.options.Namespace == defaultNamespace {
+		r.unplacedPolicies = append(r.unplacedPolicies, r.newMeshObject(at, n, "PeerAuthentication"))
+	}
 	r.loadedManifests.peerAuthentications[namespace] = append(r.loadedManifests.peerAuthentications[namespace], p)
 }
 
@@ -71,7 +76,9 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 	}{{s.RootNamespace(), false}, {w.Namespace, false}, {w.Namespace, true}} {
 		var next []MTLSSetting
 		for _, p := range s.peerAuthentications[level.namespace] {
-			if len(p.selector) > 0 == level.selects && matchesSelector(p.selector, w.Labels) {
+			// Istio ignores a selector in the root namespace.
+			if len(p.selector) > 0 == level.selects && (!level.selects || level.namespace != s.RootNamespace()) &&
+				mesh.Selects(p.selector, w.Labels) {
 				next = append(next, p.possibleMTLSModes(port, modes)...)
 			}
 		}
@@ -115,25 +122,13 @@ const (
 	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
 )
 
-// savePodAnnotations copies each parsed workload's pod annotations to the
-// resulting Set, keyed by workload. It must run before resolveWaypoints, which
-// discards the parsed workloads' annotations.
-func (r *manifestReader) savePodAnnotations() {
-	r.loadedManifests.podAnnotations = map[istio.Object]labels{}
-	for i := range r.loadedManifests.parsedMeshResources.workloads {
-		if w := &r.loadedManifests.parsedMeshResources.workloads[i]; len(w.annotations) > 0 {
-			r.loadedManifests.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
-		}
-	}
-}
-
 // SidecarBypassAnnotation checks whether a pod annotation of w excludes the
 // given inbound port from the sidecar's traffic interception. It returns the
 // annotation's name, such as traffic.sidecar.istio.io/excludeInboundPorts, or
 // "" if the port is intercepted. Pass port 0 to check whether any port is
 // excluded.
 func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
-	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
+	annotations := s.PodTemplate(w).Annotations
 	// The exclusions apply only if all ports are included.
 	if included, ok := annotations[annotationIncludeInbound]; ok && strings.TrimSpace(included) != "*" {
 		if PortListContains(included, port) {
@@ -151,7 +146,7 @@ func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
 // ExcludedOutboundPorts returns the comma-separated destination ports for which
 // the workload's connections bypass its own sidecar.
 func (s *Set) ExcludedOutboundPorts(w *istio.Workload) string {
-	return s.podAnnotations[workloadObject(w.Namespace, w.Name)][annotationExcludeOutbound]
+	return s.PodTemplate(w).Annotations[annotationExcludeOutbound]
 }
 
 // PortListContains reports whether a comma-separated list contains the port.
@@ -159,4 +154,31 @@ func PortListContains(list string, port uint16) bool {
 	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool {
 		return strings.TrimSpace(item) == strconv.Itoa(int(port))
 	})
+}
+
+// NamedPorts returns the ports of w that a Service, a PeerAuthentication or an
+// annotation names. A port may be listed twice.
+func (s *Set) NamedPorts(w *istio.Workload) []uint16 {
+	var ports []uint16
+	for _, svc := range s.ServicesOf(w) {
+		for _, p := range svc.Ports {
+			ports = append(ports, s.PodPort(svc.Object, p.Number, w))
+			if svc.Headless {
+				ports = append(ports, p.Number)
+			}
+		}
+	}
+	annotations := s.PodTemplate(w).Annotations
+	names := strings.Split(annotations[annotationIncludeInbound]+","+annotations[annotationExcludeInbound], ",")
+	for _, p := range s.peerAuthentications[w.Namespace] {
+		if mesh.Selects(p.selector, w.Labels) {
+			names = append(names, slices.Sorted(maps.Keys(p.mtlsModeByPort))...)
+		}
+	}
+	for _, name := range names {
+		if n, err := strconv.ParseUint(strings.TrimSpace(name), 10, 16); err == nil {
+			ports = append(ports, uint16(n))
+		}
+	}
+	return ports
 }

@@ -12,6 +12,7 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // TargetOptions selects the waypoint and the filter chain for which requests
@@ -315,20 +316,10 @@ type PolicyAttachmentSpec interface {
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
 }
 
-// IsTargetedBy reports whether a policy or RequestAuthentication with the given
-// namespace and spec refers to t or selects t's workload.
+// IsTargetedBy reports whether a policy, RequestAuthentication or plugin with
+// the given namespace and spec attaches to t.
 func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool {
-	all := TargetRefsInNamespace(namespace, spec)
-	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
-		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) &&
-			w.IsSelectedBy(spec.GetSelector())
-	}
-	return slices.ContainsFunc(all, func(o istio.Object) bool {
-		if o.Kind == "GatewayClass" {
-			return t.Workload == nil && namespace == t.RootNamespace && o.Name == istio.WaypointClass
-		}
-		return o == t.Object || o.Kind == "Gateway" && o.Namespace == t.Gateway.Namespace && o.Name == t.Gateway.Name
-	})
+	return t.IsSelectedBy(namespace, spec)
 }
 
 // TargetRefs returns the objects that p's targetRefs refer to.
@@ -440,7 +431,7 @@ func (s *Set) waypointOf(t *Target, waypointOverride string) (istio.Object, erro
 			t.AssumptionNotes = append(t.AssumptionNotes,
 				fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
 					"for it; add this label to the resource or its Namespace: %s",
-					ObjectName(t.Object), labelUseWaypoint))
+					ObjectName(t.Object), mesh.LabelUseWaypoint))
 			return istio.Object{}, nil
 		}
 		if svc.Waypoint != nil {

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A manifestLookupTables holds lookup tables for a Set, so that the cost of a
@@ -180,8 +181,24 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 	}
 	var out []*istio.Workload
 	for _, i := range candidateIndexesForLabels(s.lazyLookupTables().workloadsByLabel, namespace, labels) {
-		if w := &s.Mesh.Workloads[i]; matchesSelector(labels, w.Labels) {
+		if w := &s.Mesh.Workloads[i]; mesh.Selects(labels, w.Labels) {
 			out = append(out, w)
+		}
+	}
+	return out
+}
+
+// ServicesOf returns the Services and ServiceEntries that select w.
+func (s *Set) ServicesOf(w *istio.Workload) []*istio.Service {
+	var indexes []int
+	for name, value := range w.Labels {
+		indexes = append(indexes, s.lazyLookupTables().servicesBySelector[labelKey{w.Namespace, name, value}]...)
+	}
+	slices.Sort(indexes)
+	var out []*istio.Service
+	for _, i := range slices.Compact(indexes) {
+		if svc := &s.Mesh.Services[i]; mesh.Selects(svc.Selector, w.Labels) {
+			out = append(out, svc)
 		}
 	}
 	return out
@@ -198,7 +215,7 @@ func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string)
 	}
 	return slices.ContainsFunc(candidateIndexesForLabels(s.lazyLookupTables().servicesBySelector, namespace, labels),
 		func(i int) bool {
-			return matchesSelector(labels, s.Mesh.Services[i].Selector)
+			return mesh.Selects(labels, s.Mesh.Services[i].Selector)
 		})
 }
 

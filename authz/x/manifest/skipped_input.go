@@ -40,6 +40,8 @@ type SkippedManifest struct {
 	// Reason completes a sentence whose subject is the file.
 	Reason                string                  `json:"reason"`
 	ImpactOnAuthorization ImpactOfSkippedManifest `json:"-"`
+	// NotDeployed is true for a file that no kustomization includes.
+	NotDeployed bool `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -53,9 +55,6 @@ type SkippedManifest struct {
 	// unresolvedVariableNames lists the names of the ${...} placeholders in the
 	// skipped input.
 	unresolvedVariableNames []string
-	// kustomizationDir is the directory of the kustomization that the skipped
-	// input belongs to.
-	kustomizationDir string
 }
 
 // A templatedPolicySummary holds the namespace, action and target Services of a
@@ -118,6 +117,33 @@ func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Ob
 			return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
 				(scope.targetServiceNames == nil || slices.Contains(scope.targetServiceNames, target.Name))
 		})
+}
+
+// SkippedManifestMayAffectNamespace reports whether k could change a decision
+// for any destination in namespace.
+func (s *Set) SkippedManifestMayAffectNamespace(k *SkippedManifest, namespace string) bool {
+	if k.ImpactOnAuthorization >= ImpactUnknown {
+		return len(k.skippedPolicies) == 0 ||
+			slices.ContainsFunc(k.skippedPolicies, func(p templatedPolicySummary) bool {
+				return slices.Contains([]string{"", namespace, s.RootNamespace()}, p.namespace)
+			})
+	}
+	return slices.ContainsFunc(append(s.Targets(), istio.Object{Namespace: namespace}), func(o istio.Object) bool {
+		return o.Namespace == namespace && s.SkippedManifestMayAffectTarget(k, o)
+	})
+}
+
+// InvalidObjectIn returns the first error of [Set.InvalidObjects] whose object
+// is in namespace, or nil if there is none.
+func (s *Set) InvalidObjectIn(namespace string) error {
+	for _, e := range s.InvalidObjects {
+		for o, own := range s.parsedMeshResources.errorsOfInvalidObjects {
+			if own == e && (o.Namespace == namespace || o.Kind == "Namespace" && o.Name == namespace) {
+				return e
+			}
+		}
+	}
+	return nil
 }
 
 // emptyIfHasTemplateVariable returns text, or "" if text contains an unexpanded
@@ -184,7 +210,7 @@ func textDefinesIstioPolicies(text []byte) bool {
 // recordSkippedManifest adds k, a manifest that could not be evaluated, to
 // Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
 func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
-	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
+	k.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
 		k.unresolvedVariableNames = append(k.unresolvedVariableNames, string(m[1]))
 	}

@@ -188,3 +188,27 @@ func appendJSONString(b []byte, s string) []byte {
 	}
 	return append(b, text...)
 }
+
+// stringMap returns the members of the object n whose values are strings.
+func stringMap(n *documentNode) map[string]string {
+	out := map[string]string{}
+	if n != nil {
+		for _, m := range n.objectMembers {
+			if m.value != nil && m.value.kind == kindString {
+				out[m.name] = m.value.scalarText
+			}
+		}
+	}
+	return out
+}
+
+// stringList returns the items of the list n that are strings.
+func stringList(n *documentNode) []string {
+	var out []string
+	for _, item := range n.elements() {
+		if item.kind == kindString {
+			out = append(out, item.scalarText)
+		}
+	}
+	return out
+}

@@ -11,72 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A sidecarMigrationProgress describes which steps of a namespace's migration
-// from sidecars to a waypoint have been completed.
-type sidecarMigrationProgress struct {
-	numFilesApplied     int  // number of SidecarToWaypointPlan.Files applied
-	servicesUseWaypoint bool // the Services use the waypoint
-	podsRestarted       bool // the pods no longer have sidecars
-	oldResourcesDeleted bool // SidecarToWaypointPlan.ReplacedResources has been deleted
-}
-
-// manifestsAfterCompletedSteps returns the manifests of the mesh as they would
-// be after the migration steps that s marks as completed. It parses the plan's
-// generated files, so the result contains exactly the manifests that the user
-// applies.
-func (p *SidecarToWaypointPlan) manifestsAfterCompletedSteps(s sidecarMigrationProgress) (*manifest.Set, error) {
-	var sources []manifest.SourceFile
-	for _, f := range p.Files[:s.numFilesApplied] {
-		sources = append(sources, manifest.SourceFile{Name: f.Name, Data: f.YAML})
-	}
-	added, err := manifest.Read(sources, manifest.Options{})
-	if err != nil {
-		return nil, fmt.Errorf("the generated manifests are invalid: %w", err)
-	}
-	labels := map[string]string{"istio-injection": "enabled"}
-	if s.podsRestarted {
-		labels = map[string]string{"istio.io/dataplane-mode": "ambient"}
-	}
-	set := p.originalMesh.Clone(p.Namespace, labels)
-	if s.oldResourcesDeleted {
-		set.Policies = slices.DeleteFunc(set.Policies, func(x manifest.Policy) bool {
-			return slices.Contains(p.ReplacedResources,
-				istio.Object{Kind: "AuthorizationPolicy", Namespace: x.Namespace, Name: x.Name})
-		})
-		set.Authentications = slices.DeleteFunc(set.Authentications, func(x manifest.RequestAuthentication) bool {
-			return slices.Contains(p.ReplacedResources,
-				istio.Object{Kind: "RequestAuthentication", Namespace: x.Namespace, Name: x.Name})
-		})
-	}
-	set.Policies = append(set.Policies, added.Policies...)
-	set.Authentications = append(set.Authentications, added.Authentications...)
-	if len(set.Authentications) == 0 {
-		// Without any RequestAuthentication, the evaluator would assume that
-		// every JWT is verified. Keeping the old ones prevents that, and
-		// ztunnel ignores them.
-		set.Authentications = p.originalMesh.Authentications
-	}
-	set.Mesh.Gateways = append(set.Mesh.Gateways, added.Mesh.Gateways...)
-	waypoint := &istio.Object{
-		Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: p.Namespace, Name: p.Waypoint,
-	}
-	for i := range set.Mesh.Services {
-		svc := &set.Mesh.Services[i]
-		if s.servicesUseWaypoint && svc.Kind == "Service" && svc.Namespace == p.Namespace &&
-			slices.Contains(p.Services, svc.Name) {
-			svc.Waypoint = waypoint
-		}
-	}
-	for i := range set.Mesh.Workloads {
-		if w := &set.Mesh.Workloads[i]; s.podsRestarted && w.Namespace == p.Namespace && !w.Gateway {
-			w.Mode = istio.Ambient
-		}
-	}
-	return set, nil
-}
-
 // A DecisionDifference lists the requests to one destination that would be
-// allowed or denied differently after migrating from sidecars to a waypoint.
+// allowed or denied differently during or after the migration.
 type DecisionDifference struct {
 	// DestinationName is a Service, a Gateway, or a workload whose pods are
 	// called directly.
@@ -86,84 +22,133 @@ type DecisionDifference struct {
 	// ChangeListIsIncomplete is true if the search for changes reached its
 	// limit.
 	ChangeListIsIncomplete bool `json:"truncated,omitempty"`
+	// AfterStep is the number of the step, from 1, after which temporary changes
+	// first occur. It is 0 for the changes that remain at the end.
+	AfterStep int `json:"afterStep,omitempty"`
 }
 
-// FindChangedAuthzDecisions returns the authorization decisions that differ
-// between the mesh with sidecars and the fully migrated mesh. It omits one
-// expected difference: after the migration, the waypoint itself may connect to
-// the pods.
+// A comparison collects the differences of a migration.
+type comparison struct {
+	*SidecarToWaypointPlan
+	before      *manifest.Set
+	differences []DecisionDifference
+	reported    map[string]bool
+	reports     map[string]*policydiff.Report // by fingerprint
+}
+
+// FindChangedAuthzDecisions returns the authorization decisions that differ from
+// those of the mesh with sidecars: first at the end, and then after each step.
+// It omits one expected difference: the waypoint itself may connect to the pods.
+// It adds the objects that it could not compare to p.Limitations.
 func (p *SidecarToWaypointPlan) FindChangedAuthzDecisions() ([]DecisionDifference, error) {
-	after, err := p.manifestsAfterCompletedSteps(sidecarMigrationProgress{
-		numFilesApplied: len(p.Files), servicesUseWaypoint: true, podsRestarted: true,
-		oldResourcesDeleted: true,
-	})
+	before, err := p.meshAfter(0)
 	if err != nil {
 		return nil, err
 	}
-	paths, err := manifest.ParsePathNormalization(p.originalMesh.PathNormalization())
-	if err != nil {
+	c := &comparison{
+		SidecarToWaypointPlan: p, before: before, reported: map[string]bool{}, reports: map[string]*policydiff.Report{},
+	}
+	if err := c.compareAfter(len(p.Steps)); err != nil {
 		return nil, err
 	}
-	clients := proxypath.RepresentativeClientIdentities(after) // These clients bypass the waypoint.
-	var differences []DecisionDifference
-	for _, target := range p.listDestinationsInNamespace() {
-		for _, tcp := range []bool{false, true} {
-			options := policydiff.Options{ExtraClientIdentities: clients}
-			for _, port := range p.originalMesh.Ports(target) {
-				if port.HTTP != tcp {
-					options.Ports = append(options.Ports, port.Number)
-				}
-			}
-			if len(options.Ports) == 0 && len(p.originalMesh.Ports(target)) > 0 {
-				continue
-			}
-			if len(options.Ports) == 1 {
-				options.DefaultRequest.Port = options.Ports[0]
-			}
-			name := manifest.ObjectName(target)
-			pathOptions := proxypath.ClientAndDestinationOptions{
-				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: tcp}, SkipTargetNameCheck: true,
-			}
-			report, err := policydiff.Compare(policydiff.PolicyRevision{
-				Manifests: p.originalMesh, PathOptions: paths, Options: pathOptions,
-			},
-				policydiff.PolicyRevision{Manifests: after, PathOptions: paths, Options: pathOptions}, options)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", name, err)
-			}
-			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.DecisionChange) bool {
-				return target.Kind == "Workload" && c.After.Decision == policydiff.Allowed &&
-					strings.TrimPrefix(c.ExampleRequest.ClientIdentity, "spiffe://") == p.WaypointIdentity
-			})
-			if len(report.Changes) > 0 || report.Coverage.SearchLimitReached {
-				differences = append(differences,
-					DecisionDifference{name, tcp, report.Changes, report.Coverage.SearchLimitReached})
-			}
+	for n := 1; n < len(p.Steps); n++ {
+		if err := c.compareAfter(n); err != nil {
+			return nil, err
 		}
 	}
-	return differences, nil
+	return c.differences, nil
 }
 
-// listDestinationsInNamespace returns the Services, workloads and Gateways in
-// the namespace that a client can call.
-func (p *SidecarToWaypointPlan) listDestinationsInNamespace() (targets []istio.Object) {
-	add := func(o istio.Object) {
-		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {
-			targets = append(targets, o)
+// compareAfter adds the differences after n steps.
+func (c *comparison) compareAfter(n int) error {
+	after, err := c.meshAfter(n)
+	if err != nil {
+		return err
+	}
+	paths, err := manifest.ParsePathNormalization(after.PathNormalization())
+	if err != nil {
+		return err
+	}
+	clients := policydiff.GroupClients(c.before, after, istio.ModeUnknown)
+	for _, target := range c.destinations() {
+		name := manifest.ObjectName(target)
+		for _, traffic := range policydiff.TrafficTo(target, c.before, after) {
+			traffic.Clients, traffic.SkipClient = clients, c.WaypointIdentity
+			options := proxypath.ClientAndDestinationOptions{
+				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: traffic.TCP}, SkipTargetNameCheck: true,
+			}
+			was := policydiff.PolicyRevision{Manifests: c.before, PathOptions: paths, Options: options}
+			is := policydiff.PolicyRevision{Manifests: after, PathOptions: paths, Options: options}
+			d := DecisionDifference{DestinationName: name, TCP: traffic.TCP, AfterStep: n % len(c.Steps)}
+			err := c.compare(&d, was, is, traffic.Options)
+			// A client that is not in the input applied the routes in its sidecar.
+			if err == nil && d.AfterStep == 0 && target.Namespace == c.Namespace && len(after.MeshRoutes(target)) > 0 {
+				was.Options.ClientsHaveSidecars = true
+				err = c.compare(&d, was, is, traffic.Options)
+			}
+			switch {
+			case err != nil && target.Namespace == c.Namespace:
+				return fmt.Errorf("%s: %w", name, err)
+			case err != nil && len(c.before.Workloads(c.Namespace)) > 0:
+				c.addLimitation("requests to %s were not compared, because its waypoint is unknown", name)
+			case len(d.Changes) > 0 || d.ChangeListIsIncomplete && d.AfterStep == 0:
+				c.differences = append(c.differences, d)
+			}
 		}
 	}
-	for _, s := range p.originalMesh.Mesh.Services {
-		if len(s.Selector) > 0 {
-			add(s.Object)
+	return nil
+}
+
+// compare adds to d the changes that have not been reported yet.
+func (c *comparison) compare(d *DecisionDifference, was, is policydiff.PolicyRevision, o policydiff.Options) error {
+	// No step edits a policy, so a fingerprint has the same report in all steps.
+	key, same, err := policydiff.DestinationPolicyFingerprint(was, is, o, func(string) bool { return false })
+	if err != nil || same {
+		return err
+	}
+	if c.reports[key] == nil {
+		if c.reports[key], err = policydiff.Compare(was, is, o); err != nil {
+			return err
 		}
 	}
-	for _, w := range p.originalMesh.Workloads(p.Namespace) {
-		add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
-	}
-	for _, o := range proxypath.DestinationsAffectedByPolicies(p.originalMesh) {
-		if g := p.originalMesh.GatewayByName(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
-			add(o)
+	report := c.reports[key]
+	d.ChangeListIsIncomplete = d.ChangeListIsIncomplete || report.Coverage.SearchLimitReached
+	for _, change := range report.Changes {
+		if key := fmt.Sprint(d.DestinationName, d.TCP, change.Before, change.After); !c.reported[key] {
+			c.reported[key] = true
+			d.Changes = append(d.Changes, change)
 		}
 	}
-	return targets
+	for _, u := range report.Unknowns {
+		// Most are already listed with their consequence.
+		if !slices.ContainsFunc(c.Limitations, func(text string) bool { return strings.HasPrefix(text, u.String()) }) {
+			c.addLimitation("%s was not compared: %s", u, u.Reason)
+		}
+	}
+	return nil
+}
+
+// destinations returns everything that a client can call, the migrated
+// namespace first. Other namespaces count because its pods are their clients.
+func (c *comparison) destinations() []istio.Object {
+	all := policydiff.Destinations(c.before)
+	for _, o := range proxypath.DestinationsAffectedByPolicies(c.before) {
+		g := c.before.GatewayByName(o.Namespace, o.Name)
+		if o.Namespace == c.Namespace && (o.Kind != "Gateway" || g != nil && !g.IsWaypoint()) {
+			all = append(all, o)
+		}
+	}
+	var own, others []istio.Object
+	seen := map[istio.Object]bool{}
+	for _, o := range all {
+		switch {
+		case seen[o]:
+		case o.Namespace == c.Namespace:
+			own = append(own, o)
+		default:
+			others = append(others, o)
+		}
+		seen[o] = true
+	}
+	return append(own, others...)
 }

@@ -24,11 +24,16 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 			covered = append(covered, svc)
 		}
 	}
+	// ztunnel enforces such a policy as it is, unless its selector is empty in a
+	// way that only sidecars accept.
+	if len(covered) == 0 && !s.requiresL7Enforcement() && !istio.SelectsNobody(s.selector) {
+		return
+	}
 	if s.policy == nil {
 		p.copyRequestAuthnToWaypoint(s, covered)
 	} else {
 		p.addWaypointPolicies(s, covered)
-		p.addZtunnelPolicy(s)
+		p.addZtunnelPolicy(s, len(covered) > 0)
 	}
 	p.warnIfPolicyEnforcementChanges(s, covered)
 	// Other namespaces still need a mesh-wide resource.
@@ -154,13 +159,17 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 // adds it to the migration plan. The new policy protects the pods from clients
 // that connect directly and bypass the waypoint. ztunnel cannot see individual
 // requests, so the new policy denies a whole connection if the sidecar policy
-// could have denied any request on it.
-func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
+// could have denied any request on it. It makes an exception for the waypoint if
+// behindWaypoint is true.
+func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource, behindWaypoint bool) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.
 	}
 	old := proto.CloneOf(s.policy.Spec)
 	spec, file := &securityv1beta1.AuthorizationPolicy{Selector: old.GetSelector()}, ZtunnelFile
+	if len(old.GetSelector().GetMatchLabels()) == 0 {
+		spec.Selector = nil
+	}
 	switch old.GetAction() {
 	case securityv1beta1.AuthorizationPolicy_ALLOW:
 		fromWaypoint := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{
@@ -169,7 +178,10 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 		// A rule with any HTTP condition is dropped entirely, just as a sidecar
 		// drops it for TCP ports. Keeping its other alternatives would open
 		// those ports.
-		spec.Rules = append([]*securityv1beta1.Rule{fromWaypoint}, slices.DeleteFunc(old.Rules, ruleNeedsHTTP)...)
+		spec.Rules = slices.DeleteFunc(old.Rules, ruleNeedsHTTP)
+		if behindWaypoint {
+			spec.Rules = slices.Insert(spec.Rules, 0, fromWaypoint)
+		}
 	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
 		if s.requiresL7Enforcement() {
 			file = DenyDirectAccessFile
@@ -180,12 +192,14 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource) {
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {
 			stripL7Conditions(r)
-			r.When = append(r.When,
-				&securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
+			if behindWaypoint {
+				r.When = append(r.When,
+					&securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
+			}
 		}
 	default: // AUDIT does not affect decisions.
 	}
-	if len(spec.Rules) > 0 {
+	if len(spec.Rules) > 0 || old.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW {
 		p.generatedYAMLByFileKind[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
 	}
 }

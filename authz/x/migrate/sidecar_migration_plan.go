@@ -11,6 +11,9 @@
 //     that bypass the waypoint. ztunnel cannot inspect HTTP, so this policy is
 //     made stricter where necessary. It always admits the waypoint.
 //
+// A Service uses the waypoint only if it has HTTP rules or routes. An L4 policy
+// that selects no such Service stays as it is.
+//
 // The API of this package may change in any release.
 package migrate
 
@@ -41,7 +44,9 @@ type SidecarToWaypointPlan struct {
 	Services []string
 	// Files are the manifests to apply, in order. Empty files are omitted.
 	Files []StepManifestFile
-	// ReplacedResources lists the resources that are deleted at the end.
+	// Steps lists the actions to perform, in order.
+	Steps []Step
+	// ReplacedResources lists the resources that the steps delete.
 	ReplacedResources []istio.Object
 	// Limitations describes the parts of the policies that could not be
 	// converted exactly.
@@ -101,6 +106,7 @@ func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespa
 // which ztunnel cannot do.
 func (s sidecarPolicyResource) requiresL7Enforcement() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
+		s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
 
@@ -122,18 +128,22 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
 		return nil, err
 	}
-	if err := p.addGateway(); err != nil {
-		return nil, err
-	}
 	sources := p.resourcesToConvert()
 	if len(sources) == 0 {
 		return nil, fmt.Errorf(
 			"the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
 	}
 	p.assignServicesToWaypoint(sources)
+	if err := p.addGateway(); err != nil {
+		return nil, err
+	}
 	for _, s := range sources {
 		p.convertResource(s)
 	}
+	for _, s := range p.services {
+		p.checkRoutes(s, sources)
+	}
+	p.checkSidecars()
 	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
 		if p.generatedYAMLByFileKind[kind].err != nil {
 			return nil, p.generatedYAMLByFileKind[kind].err
@@ -142,6 +152,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 			p.Files = append(p.Files, StepManifestFile{Name: name, Kind: FileKind(kind), YAML: text})
 		}
 	}
+	p.addSteps()
 	return p.SidecarToWaypointPlan, nil
 }
 
@@ -153,17 +164,18 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	mode := set.NamespaceDataplaneMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
-	if mode != istio.ModeUnknown {
+	if mode != istio.ModeUnknown && !set.MayBeLabeled(namespace) {
 		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
 			return nil, fmt.Errorf(
 				"namespace %s has no sidecars according to its labels, so there is nothing to migrate", namespace)
 		}
 		return set, nil
 	}
-	c := set.Clone(namespace, map[string]string{"istio-injection": "enabled"})
+	labels := manifest.EnrollmentLabels(istio.HasSidecar)
+	c := set.Clone(namespace, labels)
 	for i := range c.Mesh.Workloads {
-		if w := &c.Mesh.Workloads[i]; w.Namespace == namespace && w.Mode == istio.ModeUnknown {
-			w.Mode = istio.HasSidecar
+		if w := &c.Mesh.Workloads[i]; w.Namespace == namespace && !w.Gateway {
+			w.Mode = set.PodTemplate(w).Mode(w.Labels, labels)
 		}
 	}
 	for i := range c.Mesh.Services {
@@ -174,7 +186,7 @@ func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.S
 	return c, nil
 }
 
-func (p *migrationPlanner) addLimitation(format string, args ...any) {
+func (p *SidecarToWaypointPlan) addLimitation(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Limitations, text) {
 		p.Limitations = append(p.Limitations, text)
 	}
@@ -183,6 +195,7 @@ func (p *migrationPlanner) addLimitation(format string, args ...any) {
 func (p *migrationPlanner) addGateway() error {
 	account := p.Waypoint
 	switch g := p.originalMesh.GatewayByName(p.Namespace, p.Waypoint); {
+	case len(p.Services) == 0:
 	case g == nil:
 		p.generatedYAMLByFileKind[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
@@ -250,7 +263,7 @@ const (
 func (s *serviceWithWorkloads) computeSelectorCoverage(selector *typev1beta1.WorkloadSelector) podSelectorCoverage {
 	selected := 0
 	for _, w := range s.workloads {
-		if w.IsSelectedBy(selector) {
+		if w.Mode != istio.NotInMesh && w.IsSelectedBy(selector) {
 			selected++
 		}
 	}
@@ -282,22 +295,31 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 		}
 		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
 			s.workloads, s.hasNoWorkloadManifest = []*istio.Workload{
-				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)},
+				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector), Mode: istio.HasSidecar},
 			}, true
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
 				s.Kind, s.Namespace, s.Name)
 		}
 		reason := p.waypointIneligibleReason(s, sources)
-		if s.usesWaypoint = reason == ""; s.usesWaypoint {
+		hasRoutes := len(p.originalMesh.MeshRoutes(s.Object)) > 0 ||
+			len(p.originalMesh.UnknownsFor(manifest.AtRouter, s.Object)) > 0
+		s.usesWaypoint = reason == "" && (hasRoutes || s.hasHTTPRules(sources))
+		if s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
-		} else if slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
-			return x.requiresL7Enforcement() && s.computeSelectorCoverage(x.selector) != selectsNoPods
-		}) {
+		} else if s.hasHTTPRules(sources) {
 			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s",
 				s.Kind, s.Namespace, s.Name, reason)
 		}
 		p.services = append(p.services, s)
 	}
+}
+
+// hasHTTPRules reports whether a policy that ztunnel cannot enforce may select a
+// pod of s.
+func (s *serviceWithWorkloads) hasHTTPRules(sources []sidecarPolicyResource) bool {
+	return slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
+		return x.requiresL7Enforcement() && s.computeSelectorCoverage(x.selector) != selectsNoPods
+	})
 }
 
 // waypointIneligibleReason returns the reason why s cannot use the waypoint, or

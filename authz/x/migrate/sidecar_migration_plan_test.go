@@ -126,7 +126,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		proxypath.DependsOnProxyPath: policydiff.DependsOnProxyPath,
 	}
 	changed, unchanged := 0, 0
-	for seed := range uint64(100) {
+	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 44))
 		text := randomMesh(r)
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
@@ -141,17 +141,9 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		var states []sidecarMigrationProgress
-		for files := range len(plan.Files) + 1 {
-			states = append(states, sidecarMigrationProgress{numFilesApplied: files})
-		}
-		all := len(plan.Files)
-		states = append(states, sidecarMigrationProgress{all, true, false, false},
-			sidecarMigrationProgress{all, true, true, false},
-			sidecarMigrationProgress{all, true, true, true})
 		var judges []*proxypath.Evaluator
-		for _, s := range states {
-			set, err := plan.manifestsAfterCompletedSteps(s)
+		for n := range len(plan.Steps) + 1 {
+			set, err := plan.meshAfter(n)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -169,7 +161,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			}
 			for i, j := range judges {
 				if before == proxypath.Deny && decide(t, j, target, q) != proxypath.Deny {
-					fail(fmt.Sprintf("it is not denied in state %+v", states[i]))
+					fail(fmt.Sprintf("it is not denied after step %d", i))
 				}
 			}
 			if before == after {

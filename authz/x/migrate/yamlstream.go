@@ -4,12 +4,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
 // A yamlStream accumulates Kubernetes resources as a multi-document YAML file.
@@ -22,8 +25,21 @@ type yamlStream struct {
 // kind as s.
 func (d *yamlStream) add(s sidecarPolicyResource, namespace, name string, spec proto.Message) {
 	metadata := map[string]any{"namespace": namespace, "name": name}
-	if s.policy != nil && s.policy.Annotations[istio.DryRun] != "" {
-		metadata["annotations"] = map[string]string{istio.DryRun: s.policy.Annotations[istio.DryRun]}
+	annotations := map[string]string{}
+	if s.policy != nil {
+		for _, name := range []string{istio.DryRun, lint.DisableLintRulesAnnotation} {
+			if value := s.policy.Annotations[name]; value != "" {
+				annotations[name] = value
+			}
+		}
+	}
+	// A policy for ztunnel is meant for the clients that bypass the waypoint.
+	if policy, ok := spec.(*securityv1beta1.AuthorizationPolicy); ok && len(policy.GetTargetRefs()) == 0 {
+		annotations[lint.DisableLintRulesAnnotation] = strings.TrimPrefix(
+			annotations[lint.DisableLintRulesAnnotation]+",selector-behind-waypoint", ",")
+	}
+	if len(annotations) > 0 {
+		metadata["annotations"] = annotations
 	}
 	body, err := protojson.Marshal(spec)
 	d.err = errors.Join(d.err, err)

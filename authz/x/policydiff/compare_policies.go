@@ -21,6 +21,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -50,10 +51,13 @@ type Options struct {
 	// Ports lists the ports that clients can dial. If it is nil, any port is
 	// possible.
 	Ports []uint16
-	// ExtraClientIdentities lists additional client identities to try because
-	// their requests may pass through different proxies. See
-	// proxypath.RepresentativeClientIdentities.
-	ExtraClientIdentities []string
+	// ExtraPorts lists ports to try besides those that policies name.
+	ExtraPorts []uint16
+	// Clients lists further identities to try, grouped by the proxies that their
+	// requests pass through. See [GroupClients].
+	Clients [][]string
+	// SkipClient, if not empty, is an identity whose requests are not compared.
+	SkipClient string
 	// MaxRequests is the maximum number of requests to generate. Zero means
 	// witness.DefaultMaxRequests.
 	MaxRequests int
@@ -66,6 +70,9 @@ type Report struct {
 	// that apply to the target on either side.
 	PolicyEdits []PolicyEdit               `json:"edits"`
 	Coverage    witness.PolicyRuleCoverage `json:"coverage"`
+	// Unknowns lists the objects on the target's paths that the comparison
+	// disregarded. It is empty if nothing on those paths changed.
+	Unknowns []Unknown `json:"-"`
 }
 
 // A DecisionChange describes a group of requests whose authorization decision
@@ -129,11 +136,11 @@ func (c DecisionChange) String() string {
 // before and after a change, and reports the decisions that differ. It returns
 // an error if either set of policies is invalid.
 func Compare(before, after PolicyRevision, o Options) (*Report, error) {
-	was, err := newRevisionEvaluator(before)
+	was, err := newRevisionEvaluator(before, &o)
 	if err != nil {
 		return nil, fmt.Errorf("before: %w", err)
 	}
-	is, err := newRevisionEvaluator(after)
+	is, err := newRevisionEvaluator(after, &o)
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
@@ -146,10 +153,15 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	}
 	edits, changed := diffPolicies(was.enforcedPolicies, is.enforcedPolicies)
 	report := &Report{PolicyEdits: edits}
-	if len(edits) == 0 && was.buildKeyFromProxiesAndPolicies() == is.buildKeyFromProxiesAndPolicies() {
+	if len(edits) == 0 && was.key == is.key {
 		return report, nil
 	}
-	issuers := slices.Concat(was.acceptedJWTIssuers, is.acceptedJWTIssuers)
+	report.Unknowns = listUnknowns(was, is)
+	jwtRules := slices.Concat(was.jwtRules, is.jwtRules)
+	var issuers []string
+	for _, r := range jwtRules {
+		issuers = append(issuers, r.Issuer)
+	}
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
 		MeshAndProtocolSettings: is.meshSettingsForTestRequests(), PathOptions: after.PathOptions,
 		RequestTemplate: o.DefaultRequest,
@@ -159,23 +171,20 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain := len(found.Queries)
-	found.Queries = append(found.Queries, undoRouteRewritesInRequests(found.Queries, was, is)...)
-	perClient := slices.Concat(found.Queries[:min(plain, maxRequestsPerClient)], found.Queries[plain:])
-	// Policies may distinguish clients on the same path, but trying each of a
-	// hundred gateways would take too long.
-	const maxClientsPerPath = 3
-	tried := map[[2]string]int{{}: maxClientsPerPath}
-	for _, client := range o.ExtraClientIdentities {
-		pathKeys := [2]string{was.buildProxyChainKeyForClient(client), is.buildProxyChainKeyForClient(client)}
-		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
-			continue
-		}
-		for _, q := range perClient {
-			q.ClientIdentity = client
-			found.Queries = append(found.Queries, q)
-		}
+	// The variations get as many requests again.
+	limit := len(found.Queries) + cmp.Or(o.MaxRequests, witness.DefaultMaxRequests)
+	requests := newRequestSet(changed, slices.Concat(was.rules, is.rules), limit)
+	for _, q := range found.Queries {
+		requests.add(q)
 	}
+	requests.varyRoutes()
+	requests.varyTokens(jwtRules)
+	requests.varyPorts(&o)
+	requests.varyClients(o.Clients)
+	found.Queries = slices.DeleteFunc(requests.all, func(q query.Query) bool {
+		return o.SkipClient != "" && strings.TrimPrefix(q.ClientIdentity, "spiffe://") == o.SkipClient
+	})
+	found.Coverage.SearchLimitReached = found.Coverage.SearchLimitReached || requests.truncated
 	found.Coverage.RequestCount = len(found.Queries)
 	report.Coverage = found.Coverage
 	at := map[[2]AuthzOutcome]int{}
@@ -188,7 +197,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		if is.err != nil {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
-		if pair[0].Decision == pair[1].Decision &&
+		if pair[0].Decision == pair[1].Decision && (pair[0].Decision != DependsOnProxyPath || pair[0] == pair[1]) &&
 			(pair[0].Decision != DelegatedToProvider ||
 				pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
 			continue
@@ -226,27 +235,6 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	return report, nil
 }
 
-// undoRouteRewritesInRequests reverses route rewrites for the given test
-// requests. For example, if a route rewrites /v1/cart to /cart, a request for
-// /cart yields a request for /v1/cart.
-//
-// Test requests are generated from the paths and hosts in policies. A proxy may
-// see those values only after a rewrite, so the client's original requests must
-// be tested too.
-func undoRouteRewritesInRequests(all []query.Query, sides ...*policyRevisionEvaluator) []query.Query {
-	var out []query.Query
-	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
-		for _, j := range sides {
-			for _, r := range j.Manifests.URLRewriteRoutesForService(j.possibleProxyChains.Destination) {
-				if !all[i].IsTCPConnection {
-					out = append(out, r.GuessOriginalRequests(all[i])...)
-				}
-			}
-		}
-	}
-	return out
-}
-
 // scoreRequestComplexity measures how many attributes q specifies. A client
 // without an identity counts as more complex than one with an identity, because
 // it is less plausible.
@@ -262,12 +250,6 @@ func scoreRequestComplexity(q *query.Query) int {
 // for each changed decision (DecisionChange). The examples are evaluated again
 // for each policy edit, to find which edits cause the change.
 const maxSamplesPerChange = 50
-
-// maxRequestsPerClient limits the cost of testing additional clients whose
-// traffic passes through different proxies. Each such client repeats at most
-// this many of the generated test requests. The requests that exercise
-// individual rules are generated first, so the limit does not drop them.
-const maxRequestsPerClient = 5000
 
 // markEditIfItAffectsDecisions sets e.AffectsAuthzDecisions if the policy edit
 // e is responsible for any changed authorization decision in the report. The

@@ -1,7 +1,10 @@
 package policydiff
 
 import (
+	"crypto/sha256"
 	"fmt"
+	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
@@ -18,46 +22,102 @@ import (
 type policyRevisionEvaluator struct {
 	proxypath.Evaluator
 	clientAndDestination proxypath.ClientAndDestinationOptions
-	possibleProxyChains  *proxypath.PossibleProxyChains
-	enforcedPolicies     []istio.Policy // enforced by some proxy on the path
-	acceptedJWTIssuers   []string       // JWT issuers that those proxies accept
-	err                  error          // evaluation error; aborts the comparison
+	// plans holds all paths of each kind of client to each port. The first is
+	// for an unknown client.
+	plans            []*proxypath.PossibleProxyChains
+	enforcedPolicies []istio.Policy // enforced by some proxy on a path
+	jwtRules         []jwtsim.JWTRuleSettings
+	rules            []*mesh.Rule
+	unknowns         map[string]*manifest.Unknown // by key
+	// key is equal for two evaluators that decide every request in the same way,
+	// unless one of their policies was edited.
+	key string
+	err error // evaluation error; aborts the comparison
 }
 
-func newRevisionEvaluator(s PolicyRevision) (*policyRevisionEvaluator, error) {
+func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluator, error) {
 	j := &policyRevisionEvaluator{
 		Evaluator:            proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions},
-		clientAndDestination: s.Options,
+		clientAndDestination: s.Options, unknowns: map[string]*manifest.Unknown{},
 	}
-	var err error
-	if j.possibleProxyChains, err = j.PossibleProxyPaths(s.Options); err != nil {
-		return nil, err
+	clients := []string{""}
+	for _, group := range o.Clients {
+		clients = append(clients, group[:min(len(group), 1)]...)
 	}
-	var indexes []int
-	for _, p := range j.listProxiesOnAllPaths() {
-		for _, i := range s.Manifests.PolicyIndexesFor(&p.Target.Target) {
-			if policy := &s.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
-				indexes = append(indexes, i)
+	ports := o.Ports
+	if ports == nil {
+		ports = append([]uint16{0}, o.ExtraPorts...)
+	}
+	var key strings.Builder
+	checksTokens := s.Manifests.HasAllAuthentications || len(s.Manifests.Authentications) > 0
+	fmt.Fprintln(&key, j.URLPathNormalization, checksTokens)
+	policies := map[int]bool{}
+	options := s.Options
+	for _, options.ClientIdentity = range clients {
+		for _, options.Port = range ports {
+			plan, err := j.PossibleProxyPaths(options)
+			if err != nil {
+				return nil, err
 			}
-		}
-		for _, r := range jwtsim.JWTRulesForTarget(s.Manifests, &p.Target) {
-			if !slices.Contains(j.acceptedJWTIssuers, r.Issuer) {
-				j.acceptedJWTIssuers = append(j.acceptedJWTIssuers, r.Issuer)
-			}
+			j.plans = append(j.plans, plan.For(nil))
+			j.addPlan(&key, j.plans[len(j.plans)-1], policies)
 		}
 	}
-	slices.Sort(indexes)
-	for _, i := range slices.Compact(indexes) {
+	j.key = key.String()
+	for _, i := range slices.Sorted(maps.Keys(policies)) {
 		j.enforcedPolicies = append(j.enforcedPolicies, s.Manifests.Policies[i].Policy)
 	}
 	return j, nil
 }
 
+// addPlan records what decides the requests of plan, and describes it in key.
+func (j *policyRevisionEvaluator) addPlan(key io.Writer, plan *proxypath.PossibleProxyChains, policies map[int]bool) {
+	fmt.Fprintln(key, plan.MayRequireMTLS, plan.IsPlainTCP, plan.DestinationPort)
+	for _, r := range plan.Rules {
+		fmt.Fprintln(key, r.Key())
+		if !slices.Contains(j.rules, r) {
+			j.rules = append(j.rules, r)
+		}
+	}
+	for _, w := range plan.Paths {
+		fmt.Fprint(key, w.AppliesWhenText != "")
+		for _, r := range w.Rules {
+			fmt.Fprint(key, " rule ", slices.Index(plan.Rules, r))
+		}
+		for _, u := range w.Unknowns {
+			j.unknowns[u.Key()] = u.Unknown
+			fmt.Fprint(key, u.Key())
+		}
+		for i := range w.Proxies {
+			p := &w.Proxies[i]
+			fmt.Fprintln(key, ";", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP, p.Target.TrustDomains,
+				p.ReceivesPlaintext, p.RejectionReason != "")
+			var names []string
+			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
+				if policy := &j.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+					names = append(names, policy.Namespace+"/"+policy.Name)
+					policies[i] = true
+				}
+			}
+			slices.Sort(names) // the input order is irrelevant
+			fmt.Fprint(key, names)
+			for _, r := range jwtsim.JWTRulesForTarget(j.Manifests, &p.Target) {
+				fmt.Fprint(key, r.Key())
+				if !slices.ContainsFunc(j.jwtRules, func(o jwtsim.JWTRuleSettings) bool { return o.Key() == r.Key() }) {
+					j.jwtRules = append(j.jwtRules, r)
+				}
+			}
+		}
+	}
+}
+
 func (j *policyRevisionEvaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for i := range j.possibleProxyChains.Paths {
-		for k := range j.possibleProxyChains.Paths[i].Proxies {
-			out = append(out, &j.possibleProxyChains.Paths[i].Proxies[k])
+	for _, plan := range j.plans {
+		for _, w := range plan.Paths {
+			for k := range w.Proxies {
+				out = append(out, &w.Proxies[k])
+			}
 		}
 	}
 	return out
@@ -72,87 +132,39 @@ func (j *policyRevisionEvaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
 // callback isPolicyChanged receives a policy's "namespace/name" and must report
 // whether that policy was edited.
 func DestinationPolicyFingerprint(
-	before, after PolicyRevision, isPolicyChanged func(policy string) bool,
+	before, after PolicyRevision, o Options, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
-	was, err := newRevisionEvaluator(before)
+	was, err := newRevisionEvaluator(before, &o)
 	if err != nil {
 		return "", false, err
 	}
-	is, err := newRevisionEvaluator(after)
+	is, err := newRevisionEvaluator(after, &o)
 	if err != nil {
 		return "", false, err
 	}
-	a, b := was.buildKeyFromProxiesAndPolicies(), is.buildKeyFromProxiesAndPolicies()
-	same = a == b &&
+	same = was.key == is.key &&
 		!slices.ContainsFunc(is.enforcedPolicies, func(p istio.Policy) bool {
 			return isPolicyChanged(p.Namespace + "/" + p.Name)
 		})
-	return a + "\n" + b, same, nil
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(was.key+"\n"+is.key))), same, nil
 }
 
-// buildKeyFromProxiesAndPolicies returns a string that identifies the proxies,
-// policy names and route rewrites that apply to requests for j's destination.
-// If two evaluators have the same fingerprint and none of those policies was
-// edited, they decide every request in the same way.
-func (j *policyRevisionEvaluator) buildKeyFromProxiesAndPolicies() string {
-	return j.buildKeyFromProxyChains(j.possibleProxyChains) + j.buildKeyFromURLRewrites()
+// An Unknown is an object on a target's paths that a comparison disregarded.
+type Unknown struct {
+	*manifest.Unknown
+	// Changed is false if the object applies in the same way on both sides. It
+	// can still alter the effect of another change.
+	Changed bool
 }
 
-// buildKeyFromURLRewrites returns a summary of the routes that rewrite requests
-// before they reach the destination. Two evaluators have equal keys if their
-// routes perform the same rewrites.
-func (j *policyRevisionEvaluator) buildKeyFromURLRewrites() string {
-	var all []string
-	for _, r := range j.Manifests.URLRewriteRoutesForService(j.possibleProxyChains.Destination) {
-		all = append(all, r.EquivalenceKey())
+func listUnknowns(was, is *policyRevisionEvaluator) []Unknown {
+	all := maps.Clone(was.unknowns)
+	maps.Copy(all, is.unknowns)
+	var out []Unknown
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, Unknown{all[key], was.unknowns[key] == nil || is.unknowns[key] == nil})
 	}
-	slices.Sort(all)
-	return strings.Join(all, "")
-}
-
-func (j *policyRevisionEvaluator) buildKeyFromProxyChains(plan *proxypath.PossibleProxyChains) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v %v", plan.MayRequireMTLS, j.URLPathNormalization, plan.IsPlainTCP,
-		plan.DestinationPort, j.acceptedJWTIssuers)
-	for _, w := range plan.Paths {
-		fmt.Fprintf(&b, "\n%v", w.AppliesWhenText != "")
-		for i := range w.Proxies {
-			p := &w.Proxies[i]
-			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP,
-				p.Target.TrustDomains, len(p.PrecedingURLRewrites), p.ReceivesPlaintext)
-			fmt.Fprint(&b, p.RejectionReason != "")
-			var names []string
-			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
-				if policy := &j.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
-					names = append(names, policy.Namespace+"/"+policy.Name)
-				}
-			}
-			slices.Sort(names) // the input order is irrelevant
-			fmt.Fprint(&b, names)
-			for _, r := range jwtsim.JWTRulesForTarget(j.Manifests, &p.Target) {
-				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.TokenRequired, r.Audiences)
-			}
-		}
-	}
-	return b.String()
-}
-
-// buildProxyChainKeyForClient returns a key that groups client identities by
-// the proxies that their requests pass through. Clients with the same key are
-// subject to the same policies. The key is "" for a client that uses the
-// default proxies, which are those assumed when no client is specified.
-func (j *policyRevisionEvaluator) buildProxyChainKeyForClient(client string) string {
-	o := j.clientAndDestination
-	o.ClientIdentity = client
-	plan, err := j.PossibleProxyPaths(o)
-	if err != nil || plan == j.possibleProxyChains ||
-		j.buildKeyFromProxyChains(plan) == j.buildKeyFromProxyChains(j.possibleProxyChains) {
-		return ""
-	}
-	if len(j.Manifests.URLRewriteRoutesForService(plan.Destination)) > 0 {
-		return client // each gateway has different routes
-	}
-	return j.buildKeyFromProxyChains(plan)
+	return out
 }
 
 // meshSettingsForTestRequests returns the settings for generating test
@@ -163,7 +175,7 @@ func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
 		Version: j.clientAndDestination.Version, TrustDomains: j.clientAndDestination.TrustDomains,
 		RootNamespace: j.Manifests.RootNamespace(),
-		TCP:           j.possibleProxyChains.IsPlainTCP,
+		TCP:           j.plans[0].IsPlainTCP,
 	}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = j.Manifests.TrustDomains()
@@ -196,7 +208,7 @@ func (j *policyRevisionEvaluator) authorizeRequest(q *query.Query) AuthzOutcome 
 		j.err = err
 		return AuthzOutcome{}
 	}
-	decision, decider := result.OverallDecision()
+	decision, decider := result.PolicyDecision()
 	out := AuthzOutcome{
 		Decision: map[proxypath.AuthzDecision]string{
 			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: DelegatedToProvider,

@@ -15,13 +15,13 @@ import (
 // but requests are generated with the ports that clients dial.
 func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*policyRevisionEvaluator) []istio.Policy {
 	servicePorts := map[string][]string{}
-	for _, port := range ports {
-		for _, j := range sides {
-			for _, p := range j.listProxiesOnAllPaths() {
-				if w := p.Target.Workload; w != nil {
-					at, as := strconv.Itoa(int(j.Manifests.PodPort(j.possibleProxyChains.Destination, port, w))),
-						strconv.Itoa(int(port))
-					if !slices.Contains(servicePorts[at], as) {
+	for _, j := range sides {
+		for _, plan := range j.plans {
+			for _, path := range plan.Paths {
+				for i := range path.Proxies {
+					at, as := strconv.Itoa(int(path.Proxies[i].Port)), strconv.Itoa(int(plan.DestinationPort))
+					if len(ports) > 0 && path.Proxies[i].Target.Workload != nil &&
+						!slices.Contains(servicePorts[at], as) {
 						servicePorts[at] = append(servicePorts[at], as)
 					}
 				}

@@ -82,6 +82,10 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 		if result.VariesOnlyByDestinationPod {
 			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
+		if unknowns := result.DecidingUnknowns(); unknowns != nil {
+			o.Err = fmt.Errorf("the decision depends on %s: %s. To test the policies alone, pass --exclude with its file",
+				unknowns[0], unknowns[0].Reason)
+		}
 		return o, nil
 	}
 	o.ActualDecision = map[proxypath.AuthzDecision]Decision{

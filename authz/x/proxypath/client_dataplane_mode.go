@@ -8,10 +8,14 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// A clientMeshEnrollment describes how a client's requests enter the mesh.
-type clientMeshEnrollment struct {
+// A client describes how a client's requests enter the mesh. The zero value is
+// a client in ambient mode.
+type client struct {
+	// condition says when the description applies, if there are several.
+	condition string
 	// waypointBypassReason explains why the client's requests bypass waypoints.
 	// It is empty if they do not.
 	waypointBypassReason string
@@ -19,118 +23,158 @@ type clientMeshEnrollment struct {
 	// their connections have no identity.
 	outsideMesh bool
 	// hasSidecar and isGateway indicate that an Envoy routes the client's
-	// requests, either as its sidecar or because the client is a gateway. The
-	// next proxy sees the requests after that Envoy's rewrites.
+	// requests, either as its sidecar or because the client is a gateway.
 	hasSidecar, isGateway bool
 	// gatewayName is the namespace/name of the client's Gateway. It is empty
 	// for a classic gateway, whose routes cannot be identified.
 	gatewayName string
-	// outboundPortsBypassingSidecar lists the destination ports that bypass the
-	// client's sidecar.
-	outboundPortsBypassingSidecar string
+	// workload is set for a client with a sidecar.
+	workload *istio.Workload
 }
 
-// proxyPathCacheKey returns a cache key that differs for clients whose requests
-// pass through different proxies. It is "" for a client about which nothing is
-// known.
-func (c clientMeshEnrollment) proxyPathCacheKey() string {
-	if c == (clientMeshEnrollment{}) {
-		return ""
+// key returns a string that differs for clients whose requests pass through
+// different proxies.
+func (c *client) key(set *manifest.Set) string {
+	key := fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, " ", c.gatewayName)
+	if !c.hasSidecar {
+		return key
 	}
-	return fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ",
-		c.outboundPortsBypassingSidecar)
+	key += " " + set.ExcludedOutboundPorts(c.workload)
+	t := &manifest.Target{Target: istio.Target{RootNamespace: set.RootNamespace(), Workload: c.workload}}
+	unknowns := set.UnknownsAt(manifest.AtClient, t, istio.BySidecar)
+	for _, u := range unknowns {
+		key += " " + u.Key()
+	}
+	if unknowns != nil || set.HasConsumerRoutes(c.workload.Namespace) {
+		key += " " + c.workload.Namespace
+	}
+	return key
 }
 
-// classifyClient determines how the client with the given SPIFFE identity sends
-// its traffic: for example through a sidecar, as a gateway, or from outside the
-// mesh. It looks for pods and gateways in the manifests that use the identity's
-// service account. It also recognizes a classic Istio gateway by the service
-// account's name alone.
-func classifyClient(set *manifest.Set, called istio.Object, identity string) clientMeshEnrollment {
-	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
-	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
-		return clientMeshEnrollment{}
+func clientsKey(set *manifest.Set, all []client) string {
+	key := ""
+	for i := range all {
+		key += all[i].key(set) + ";"
 	}
-	namespace, account := parts[2], parts[4]
-	ofGateway := func(name string) clientMeshEnrollment {
-		c := clientMeshEnrollment{isGateway: true}
+	return key
+}
+
+// ClientKey returns a string that is equal for client identities whose requests
+// pass through the same proxies. podMode is the option DefaultPodMode.
+func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
+	o := ClientAndDestinationOptions{ClientIdentity: identity, DefaultPodMode: podMode}
+	return clientsKey(set, classifyClient(set, istio.Object{}, &o))
+}
+
+// classifyClient returns the ways in which the client of o may send its traffic
+// to called: through a sidecar, as a gateway, in ambient mode or from outside
+// the mesh. It looks for pods and gateways that use the identity's service
+// account. It also recognizes a classic Istio gateway by the account's name.
+func classifyClient(set *manifest.Set, called istio.Object, o *ClientAndDestinationOptions) []client {
+	identity := cmp.Or(o.ClientIdentity, "the client")
+	pod := &istio.Workload{}
+	if parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/"); len(parts) == 5 &&
+		parts[1] == "ns" && parts[3] == "sa" {
+		pod.Namespace, pod.ServiceAccount = parts[2], parts[4]
+	}
+	gateway := func(description, name string) []client {
+		c := client{isGateway: true, gatewayName: name}
 		if !set.IngressUsesWaypoint(called) {
-			c.waypointBypassReason = fmt.Sprintf(
-				"%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
-					"with istio.io/ingress-use-waypoint: true", identity, name)
+			c.waypointBypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label "+
+				"the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
 		}
-		return c
+		return []client{c}
 	}
 	for i := range set.Mesh.Gateways {
 		g := &set.Mesh.Gateways[i]
-		own := cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class)
-		if g.Namespace == namespace && own == account && !g.IsWaypoint() {
-			c := ofGateway("Gateway " + g.Namespace + "/" + g.Name)
-			c.gatewayName = g.Namespace + "/" + g.Name
-			return c
+		if g.Namespace == pod.Namespace && !g.IsWaypoint() && gatewayAccount(g) == pod.ServiceAccount {
+			return gateway("Gateway "+g.Namespace+"/"+g.Name, g.Namespace+"/"+g.Name)
 		}
 	}
-	var modes []istio.Mode
-	excluded := ""
-	for _, w := range set.Workloads(namespace) {
-		switch {
-		case w.ServiceAccount != account:
-		case w.Gateway:
-			return ofGateway("the gateway " + w.Namespace + "/" + w.Name)
-		case !slices.Contains(modes, w.Mode):
-			modes, excluded = append(modes, w.Mode), set.ExcludedOutboundPorts(w)
+	var all []client
+	for _, w := range set.Workloads(pod.Namespace) {
+		if w.ServiceAccount != pod.ServiceAccount {
+			continue
+		}
+		if w.Gateway {
+			return gateway("the gateway "+w.Namespace+"/"+w.Name, "")
+		}
+		for _, mode := range enrolledModes(set, w, o.DefaultPodMode) {
+			c := newClient(identity, w, mode)
+			if !slices.ContainsFunc(all, func(o client) bool { return o.key(set) == c.key(set) }) {
+				all = append(all, c)
+			}
 		}
 	}
-	if len(modes) == 0 && manifest.IsGatewayServiceAccount(account) {
-		return ofGateway("an ingress gateway (assumed from its name)")
+	switch {
+	case len(all) == 1:
+		all[0].condition = ""
+	case len(all) > 1:
+	case manifest.IsGatewayServiceAccount(pod.ServiceAccount):
+		return gateway("an ingress gateway (assumed from its name)", "")
+	case set.NamespaceDataplaneMode(pod.Namespace) == istio.HasSidecar,
+		o.ClientsHaveSidecars && set.NamespaceDataplaneMode(pod.Namespace) != istio.Ambient:
+		all = []client{newClient(identity, pod, istio.HasSidecar)}
+		all[0].condition = ""
+	default:
+		all = []client{{}}
 	}
-	if len(modes) != 1 {
-		return clientMeshEnrollment{}
-	}
-	switch modes[0] {
+	return all
+}
+
+func gatewayAccount(g *istio.Gateway) string { return cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class) }
+
+func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
+	switch mode {
 	case istio.HasSidecar:
-		return clientMeshEnrollment{
-			hasSidecar: true, outboundPortsBypassingSidecar: excluded,
+		return client{
+			condition: "the client has a sidecar", hasSidecar: true, workload: w,
 			waypointBypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
-		return clientMeshEnrollment{outsideMesh: true,
+		return client{
+			condition: "the client is not in the mesh", outsideMesh: true,
 			waypointBypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
-				"have no identity and bypass waypoints", identity)}
+				"have no identity and bypass waypoints", identity),
+		}
 	}
-	return clientMeshEnrollment{}
+	return client{condition: "the client is in ambient mode"}
 }
 
-// RepresentativeClientIdentities returns example identities for the kinds of
-// client whose traffic is routed specially, for example past the waypoint. The
-// result has the identity of each gateway in the manifests, one client with a
-// sidecar, and one client outside the mesh, if they exist.
-func RepresentativeClientIdentities(set *manifest.Set) []string {
+// enrolledModes returns the modes that w may have if its Namespace is labeled
+// with kubectl, or else only w.Mode. podMode is the option DefaultPodMode.
+func enrolledModes(set *manifest.Set, w *istio.Workload, podMode istio.Mode) []istio.Mode {
+	if w.Mode != istio.NotInMesh || !set.MayBeLabeled(w.Namespace) {
+		return []istio.Mode{w.Mode}
+	}
+	with := func(mode istio.Mode) istio.Mode {
+		return set.PodTemplate(w).Mode(w.Labels, manifest.EnrollmentLabels(mode))
+	}
+	if podMode == istio.Ambient || podMode == istio.HasSidecar {
+		return []istio.Mode{with(podMode)}
+	}
+	return slices.Compact([]istio.Mode{with(istio.HasSidecar), istio.NotInMesh, with(istio.Ambient)})
+}
+
+// ClientIdentities returns the identities of the gateways and workloads in the
+// input, sorted. Their requests may take other paths than an unknown client's.
+func ClientIdentities(sets ...*manifest.Set) []string {
 	var out []string
-	known := map[string]bool{}
-	add := func(key, namespace, account string) {
-		id := set.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + account
-		if !known[key] && classifyClient(set, istio.Object{}, id) != (clientMeshEnrollment{}) {
-			known[key] = true
-			out = append(out, id)
+	for _, set := range sets {
+		for i := range set.Mesh.Gateways {
+			if g := &set.Mesh.Gateways[i]; !g.IsWaypoint() {
+				out = append(out, set.ServiceAccountPrincipal(g.Namespace, gatewayAccount(g)))
+			}
+		}
+		for i := range set.Mesh.Workloads {
+			w := &set.Mesh.Workloads[i]
+			out = append(out, set.ServiceAccountPrincipal(w.Namespace, w.ServiceAccount))
+		}
+		// The classic gateway is installed with Istio and is rarely in the input.
+		if set.HasRewriteOnUndefinedGateway() {
+			out = append(out, set.ServiceAccountPrincipal(set.RootNamespace(), "istio-ingressgateway-service-account"))
 		}
 	}
-	for i := range set.Mesh.Gateways {
-		if g := &set.Mesh.Gateways[i]; !g.IsWaypoint() {
-			add(g.Namespace+"/"+g.Name, g.Namespace, cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class))
-		}
-	}
-	for i := range set.Mesh.Workloads {
-		switch w := &set.Mesh.Workloads[i]; {
-		case w.Gateway:
-			add("gateway", w.Namespace, w.ServiceAccount)
-		case w.Mode == istio.HasSidecar || w.Mode == istio.NotInMesh:
-			add(fmt.Sprint(w.Mode), w.Namespace, w.ServiceAccount)
-		}
-	}
-	// The classic gateway is installed with Istio and is rarely in the input.
-	if set.HasRewriteOnUndefinedGateway() {
-		add("gateway", set.RootNamespace(), "istio-ingressgateway-service-account")
-	}
-	return out
+	slices.Sort(out)
+	return slices.Compact(out)
 }

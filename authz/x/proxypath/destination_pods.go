@@ -3,11 +3,13 @@ package proxypath
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A possibleDestinationPods describes pods that may be the destination of a
@@ -41,7 +43,34 @@ func (f *pathFinder) findWorkloadPaths() {
 			},
 		}
 	}
-	f.addPathsToPods(f.workloadWaypoint(&cases[0].Workload), cases)
+	f.addPathsToPodAddresses(cases)
+}
+
+// addPathsToPodAddresses adds the paths of requests to the addresses of pods,
+// each of which may have its own waypoint.
+func (f *pathFinder) addPathsToPodAddresses(cases []possibleDestinationPods) {
+	for rest := slices.Clone(cases); len(rest) > 0; {
+		first := rest[0]
+		var same []possibleDestinationPods
+		rest = slices.DeleteFunc(rest, func(c possibleDestinationPods) bool {
+			equal := reflect.DeepEqual(c.Waypoint, first.Waypoint)
+			if equal {
+				same = append(same, c)
+			}
+			return equal
+		})
+		g := f
+		if len(same) < len(cases) {
+			g = f.when("the request goes to " + describePods(first.workloadRef))
+		}
+		before := f.workloadWaypoint(&first.Workload)
+		if before != nil && f.mayBeMissing(*first.Waypoint) {
+			name := "the Gateway " + first.Waypoint.Namespace + "/" + first.Waypoint.Name
+			g.assuming(name+" does not exist").addPathsToPods(nil, same)
+			g = g.assuming(name + " exists")
+		}
+		g.addPathsToPods(before, same)
+	}
 }
 
 // workloadWaypoint returns the waypoint that handles traffic sent to the IP
@@ -53,8 +82,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 		return nil
 	}
 	switch g := f.manifests.GatewayByName(at.Namespace, at.Name); {
-	case g == nil && w.Labels["istio.io/use-waypoint"] != "" &&
-		(f.manifests.Mesh.Partial || !f.manifests.HasNamespace(at.Namespace)):
+	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "" && !f.manifests.LacksGateway(*at):
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
 			"and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
@@ -65,7 +93,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	return []Proxy{
 		{
 			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.foundPaths.DestinationPort,
-			PrecedingURLRewrites: f.findURLRewritesAtEachProxy(false),
+			PrecedingRules: f.rules,
 		},
 	}
 }
@@ -105,7 +133,7 @@ func formatLabels(labels map[string]string) string {
 // guesses: a pod with only the Service's selector labels, and pods that also
 // have the labels that a policy selects.
 func (f *pathFinder) servicePods() []possibleDestinationPods {
-	o := f.foundPaths.Destination
+	o := f.backend
 	svc := f.manifests.Service(o)
 	if svc == nil {
 		return f.guessPodsByName()
@@ -118,6 +146,10 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 		out = append(out, possibleDestinationPods{
 			Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
+	}
+	outside := func(c possibleDestinationPods) bool { return !mesh.Selects(f.subset, c.Labels) }
+	if some := slices.DeleteFunc(slices.Clone(out), outside); len(some) > 0 {
+		return some
 	}
 	if len(out) > 0 {
 		return out
@@ -134,7 +166,7 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 // uses a workload with the Service's name, or else pods that have this name as
 // a label value.
 func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
-	o := f.foundPaths.Destination
+	o := f.backend
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
@@ -166,7 +198,7 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 	out := []possibleDestinationPods{base}
 	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
-		if matchesSelector(base.Labels, more) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
+		if mesh.Selects(more, base.Labels) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
 			continue
 		}
 		with := base
@@ -186,15 +218,6 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 		out[0].unconfirmedPodsWarning = "no policy selects its pods by label"
 	}
 	return out
-}
-
-func matchesSelector(labels, selector map[string]string) bool {
-	for k, v := range selector {
-		if got, ok := labels[k]; !ok || got != v {
-			return false
-		}
-	}
-	return true
 }
 
 func labelsConflict(labels, selector map[string]string) bool {
@@ -220,7 +243,9 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 	uncertain := false
 	for i := range cases {
 		c := &cases[i]
-		for _, mode := range f.possibleDataplaneModes(c, len(precedingProxies) > 0) {
+		modes := f.possibleDataplaneModes(c, len(precedingProxies) > 0)
+		uncertain = uncertain || len(modes) > 1 || c.unconfirmedPodsWarning != ""
+		for _, mode := range modes {
 			p, enforced := f.findInboundProxyOfPods(c, mode, precedingProxies)
 			transports := f.possibleInboundConnectionModes(&p)
 			uncertain = uncertain || len(transports) > 1
@@ -230,6 +255,9 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 					AppliesWhenText: c.unconfirmedPodsWarning, Proxies: slices.Clone(precedingProxies),
 				}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
+				if p.Target.Workload != nil && !t.bypassesSidecar {
+					w.Unknowns = f.podUnknowns(len(precedingProxies), &p, decides)
+				}
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
 						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
@@ -237,6 +265,16 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 						f.addNote("%s", f.warningThatWaypointWasGuessed)
 						f.warningThatWaypointWasGuessed = ""
 					}
+				}
+				for _, u := range w.Unknowns {
+					key += u.Key()
+				}
+				if c.Mode == istio.NotInMesh && len(modes) > 1 {
+					w.AppliesWhenText = joinConditionDescriptions(c.unconfirmedPodsWarning, map[istio.Mode]string{
+						istio.NotInMesh:  "the pods are not in the mesh, as the Namespace's manifest says",
+						istio.HasSidecar: "the Namespace is labeled for sidecars",
+						istio.Ambient:    "the Namespace is labeled for ambient mode",
+					}[mode])
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
@@ -255,10 +293,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 			}
 		}
 	}
-	f.foundPaths.VariesOnlyByDestinationPod = !uncertain &&
-		!slices.ContainsFunc(cases, func(c possibleDestinationPods) bool {
-			return c.unconfirmedPodsWarning != "" || len(f.possibleDataplaneModes(&c, len(precedingProxies) > 0)) > 1
-		})
+	f.foundPaths.uncertain = f.foundPaths.uncertain || uncertain
 	if len(groups) == 0 {
 		groups = []group{{path: ProxySequence{Proxies: precedingProxies}}}
 	}
@@ -268,6 +303,20 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 	for _, g := range groups {
 		f.addProxySequenceToResult(g.path)
 	}
+}
+
+// podUnknowns returns the unknown objects that affect p, the proxy of the
+// destination pods, which follows the given number of proxies. decides is false
+// if p enforces nothing and is therefore left out of its path.
+func (f *pathFinder) podUnknowns(before int, p *Proxy, decides bool) []Unknown {
+	g := pathFinder{manifests: f.manifests}
+	switch {
+	case !decides:
+		g.addProxyUnknowns(before, p)
+	case before > 0 || f.usesClientSidecar() || f.client.isGateway:
+		g.addUnknowns(before, f.manifests.UnknownsFor(manifest.AtConnection, f.backend))
+	}
+	return g.unknowns
 }
 
 func joinConditionDescriptions(a, b string) string {
@@ -286,7 +335,7 @@ func (f *pathFinder) possibleDataplaneModes(c *possibleDestinationPods, behindWa
 	case f.manifests.IsGateway(c.Namespace, c.Labels):
 		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
 	case c.Mode != istio.ModeUnknown:
-		return []istio.Mode{c.Mode}
+		return enrolledModes(f.manifests, &c.Workload, f.DefaultPodMode)
 	case f.DefaultPodMode == istio.Ambient || f.DefaultPodMode == istio.HasSidecar:
 		return []istio.Mode{f.DefaultPodMode}
 	case behindWaypoint:
@@ -323,7 +372,7 @@ func (f *pathFinder) findInboundProxyOfPods(
 		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.workloadRef, Target: f.newTarget(f.foundPaths.Destination),
 		ReceivesPlaintext: f.client.outsideMesh,
 	}
-	p.PrecedingURLRewrites = f.findURLRewritesAtEachProxy(len(precedingProxies) > 0)
+	p.PrecedingRules = f.rules
 	if mode == istio.HasSidecar {
 		p.Enforcer = istio.BySidecar
 	}
@@ -331,8 +380,13 @@ func (f *pathFinder) findInboundProxyOfPods(
 		p.Enforcer = istio.ByGateway
 	}
 	p.Target.Workload = &w
-	if f.foundPaths.DestinationPort != 0 {
-		p.Port = f.manifests.PodPort(f.foundPaths.Destination, f.foundPaths.DestinationPort, &w)
+	// The clients of a headless Service connect to the port that they dial.
+	p.Port = f.port
+	if s := f.manifests.Service(f.backend); f.port != 0 && (s == nil || !s.Headless) {
+		p.Port = f.manifests.PodPort(f.backend, f.port, &w)
+	}
+	if p.Enforcer == istio.BySidecar && !f.TCP {
+		p.Target.TCP = f.isTCPAtSidecar(&w, p.Port)
 	}
 	if len(precedingProxies) > 0 {
 		p.PrecedingWaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
@@ -346,4 +400,18 @@ func (f *pathFinder) findInboundProxyOfPods(
 		enforced = "tokens"
 	}
 	return p, enforced
+}
+
+// isTCPAtSidecar reports whether a Service declares a port of w as TCP. The
+// sidecar then treats HTTP requests to that port as TCP too.
+func (f *pathFinder) isTCPAtSidecar(w *istio.Workload, port uint16) bool {
+	if declared, ok := f.manifests.FindServicePort(f.backend, f.port); ok &&
+		port == f.manifests.PodPort(f.backend, f.port, w) {
+		return !declared.HTTP
+	}
+	return slices.ContainsFunc(f.manifests.ServicesOf(w), func(s *istio.Service) bool {
+		return slices.ContainsFunc(s.Ports, func(p istio.Port) bool {
+			return !p.HTTP && port != 0 && f.manifests.PodPort(s.Object, p.Number, w) == port
+		})
+	})
 }

@@ -1,6 +1,7 @@
 package proxypath
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -44,7 +45,7 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	}
 	namespace, name, ok := strings.Cut(rest, "/")
 	if !ok {
-		namespace, name = firstNonEmpty(f.Namespace, "default"), rest
+		namespace, name = cmp.Or(f.Namespace, "default"), rest
 	}
 	o := istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
 	if strings.Contains(name, "=") || name == wildcardWorkloadName || f.SkipTargetNameCheck {
@@ -66,13 +67,6 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	}
 	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.TargetName,
 		manifest.ClosestName(kind+"/"+namespace+"/"+name, names))
-}
-
-func firstNonEmpty(a, b string) string {
-	if a == "" {
-		return b
-	}
-	return a
 }
 
 // serviceNames returns the names of the Services in namespace that are in the
@@ -324,7 +318,7 @@ func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object
 			continue
 		}
 		namespace := p.Namespace
-		if namespace == f.manifests.RootNamespace() && firstNonEmpty(f.Namespace, "default") != "default" {
+		if namespace == f.manifests.RootNamespace() && cmp.Or(f.Namespace, "default") != "default" {
 			namespace = f.Namespace // the policy is mesh-wide
 		}
 		labels := maps.Clone(p.Spec.GetSelector().GetMatchLabels())

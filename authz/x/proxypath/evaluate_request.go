@@ -3,6 +3,7 @@ package proxypath
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
@@ -42,12 +43,15 @@ type proxyChainCacheKey struct {
 	target, waypoint, client string
 	port                     uint16
 	tcp, skipTargetNameCheck bool
+	clientsHaveSidecars      bool
 	defaultPodMode           istio.Mode
 }
 
 type clientDestinationCacheKey struct {
 	destination istio.Object
 	client      string
+	podMode     istio.Mode
+	sidecars    bool
 }
 
 // maxCacheEntries limits the size of each of an Evaluator's caches. Logs can
@@ -96,7 +100,7 @@ const (
 	// (action CUSTOM) allows it.
 	DelegateToProvider AuthzDecision = "ASK"
 	// DependsOnProxyPath means that the outcome depends on facts that the input
-	// does not show, or on which pod receives the request.
+	// does not show, on which pod receives the request, or on an [Unknown].
 	DependsOnProxyPath AuthzDecision = "DEPENDS"
 )
 
@@ -112,12 +116,14 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 	if err != nil {
 		return nil, err
 	}
+	plan = plan.For(q)
 	out := &AuthzResultsByPath{PossibleProxyChains: plan}
 	for i := range plan.Paths {
 		w := &plan.Paths[i]
 		results := make([]ProxyResult, len(w.Proxies))
+		forwarded := *q
 		for k := range w.Proxies {
-			if results[k], err = j.evaluateAtProxy(&w.Proxies[k], q); err != nil {
+			if results[k], err = j.evaluateAtProxy(&w.Proxies[k], &forwarded); err != nil {
 				return nil, err
 			}
 		}
@@ -126,6 +132,8 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 	return out, nil
 }
 
+// evaluateAtProxy evaluates q at p, and applies the changes that p's JWT filter
+// makes to q.
 func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {
 	out := ProxyResult{Proxy: p}
 	var err error
@@ -141,6 +149,12 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 	}
 	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
 		return out, err
+	}
+	if rules := out.Rules.JWTRules; len(rules) > 0 && !j.SkipAuthentication && !seen.IsTCPConnection {
+		claims := seen.Claims
+		jwtsim.Forward(q, rules, claims)
+		jwtsim.Forward(&seen, rules, claims)
+		seen.Claims = claims
 	}
 	request, err := seen.ToAuthzRequest(j.URLPathNormalization)
 	if err != nil {
@@ -161,13 +175,18 @@ func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*Possible
 	if err != nil || client == "" {
 		return plan, err
 	}
-	key := clientDestinationCacheKey{plan.Destination, client}
+	key := clientDestinationCacheKey{plan.Destination, client, o.DefaultPodMode, o.ClientsHaveSidecars}
 	kind, known := j.proxyChainKeyByClient[key]
 	if !known {
 		if j.proxyChainKeyByClient == nil || len(j.proxyChainKeyByClient) >= maxCacheEntries {
 			j.proxyChainKeyByClient = map[clientDestinationCacheKey]string{}
 		}
-		kind = classifyClient(j.Manifests, plan.Destination, client).proxyPathCacheKey()
+		named := o
+		named.ClientIdentity = client
+		kind = clientsKey(j.Manifests, classifyClient(j.Manifests, plan.Destination, &named))
+		if kind == clientsKey(j.Manifests, classifyClient(j.Manifests, plan.Destination, &o)) {
+			kind = ""
+		}
 		j.proxyChainKeyByClient[key] = kind
 	}
 	// An unknown client takes the default path.
@@ -184,6 +203,7 @@ func (j *Evaluator) findPathsWithCache(
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipTargetNameCheck,
 		o.DefaultPodMode
+	key.clientsHaveSidecars = o.ClientsHaveSidecars
 	if plan := j.possiblePathsCache[key]; plan != nil {
 		return plan, nil
 	}
@@ -291,7 +311,38 @@ func (s *ProxyResult) Decision() AuthzDecision {
 // [DependsOnProxyPath] and nil. If they agree, the proxy is chosen from the
 // first route that has any policy. The proxy is nil if nothing is enforced on
 // any route.
+//
+// The decision is also DependsOnProxyPath if there are
+// [AuthzResultsByPath.DecidingUnknowns].
 func (a *AuthzResultsByPath) OverallDecision() (AuthzDecision, *ProxyResult) {
+	if len(a.DecidingUnknowns()) > 0 {
+		return DependsOnProxyPath, nil
+	}
+	return a.PolicyDecision()
+}
+
+// DecidingUnknowns returns the unknown objects that the request reaches before
+// a proxy denies it.
+func (a *AuthzResultsByPath) DecidingUnknowns() []*manifest.Unknown {
+	var out []*manifest.Unknown
+	for i, results := range a.ProxyResultsForEachPath {
+		for _, u := range a.Paths[i].Unknowns {
+			denied := slices.ContainsFunc(results[:min(u.After, len(results))],
+				func(r ProxyResult) bool { return !r.isAllowed() })
+			// A further policy cannot undo a matching DENY rule.
+			denied = denied || u.Kind == "AuthorizationPolicy" && slices.ContainsFunc(results,
+				func(r ProxyResult) bool { return !r.isAllowed() && r.Verdict.Policy != "" })
+			if !denied && !slices.ContainsFunc(out, func(o *manifest.Unknown) bool { return o.Object == u.Object }) {
+				out = append(out, u.Unknown)
+			}
+		}
+	}
+	return out
+}
+
+// PolicyDecision is like [AuthzResultsByPath.OverallDecision], but assumes that
+// unknown objects have no effect.
+func (a *AuthzResultsByPath) PolicyDecision() (AuthzDecision, *ProxyResult) {
 	out, by := AuthzDecision(""), (*ProxyResult)(nil)
 	for _, results := range a.ProxyResultsForEachPath {
 		one, d := Allow, ResultOfDecidingProxy(results)

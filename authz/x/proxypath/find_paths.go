@@ -8,14 +8,26 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A pathFinder holds the state of one call to [FindPossiblePaths].
 type pathFinder struct {
 	ClientAndDestinationOptions
-	manifests  *manifest.Set
-	foundPaths *PossibleProxyChains
-	client     clientMeshEnrollment
+	manifests    *manifest.Set
+	foundPaths   *PossibleProxyChains
+	client       client
+	ignoreRoutes bool
+	out          *branch // receives the paths
+
+	// The remaining fields describe the path so far. To explore an alternative,
+	// copy the finder.
+	condition, routing string
+	rules              []*mesh.Rule
+	unknowns           []Unknown
+	backend            istio.Object // the Service or workload whose pods receive the request
+	port               uint16       // of backend
+	subset             map[string]string
 	// warningThatWaypointWasGuessed is a pending note that the waypoint's name
 	// was guessed. It is added to the plan only if a later proxy checks the
 	// waypoint's identity.
@@ -33,9 +45,6 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
 		return nil, err
 	}
-	if f.client = classifyClient(set, f.foundPaths.Destination, o.ClientIdentity); f.client.outsideMesh {
-		f.addNote("%s", f.client.waypointBypassReason)
-	}
 	if f.foundPaths.DestinationPort == 0 {
 		f.foundPaths.DestinationPort = set.SingleServicePort(f.foundPaths.Destination)
 	}
@@ -43,17 +52,19 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	asTCP := known && !declared.HTTP && !f.TCP
 	f.TCP = f.TCP || asTCP
 	f.foundPaths.IsPlainTCP = f.TCP
-	switch f.foundPaths.Destination.Kind {
-	case "Gateway":
-		f.findGatewayPaths()
-	case "Workload":
-		f.findWorkloadPaths()
-	default:
-		err = f.findServicePaths()
-	}
-	if err != nil {
+	f.backend, f.port = f.foundPaths.Destination, f.foundPaths.DestinationPort
+	f.out, f.ignoreRoutes = &branch{}, true
+	if err := f.findPaths(); err != nil {
 		return nil, err
 	}
+	f.foundPaths.Paths = f.out.paths
+	if f.foundPaths.routed != nil {
+		f.out, f.ignoreRoutes = f.foundPaths.routed, false
+		if err := f.findPaths(); err != nil {
+			return nil, err
+		}
+	}
+	f.foundPaths.VariesOnlyByDestinationPod = !f.foundPaths.uncertain
 	if f.foundPaths.DestinationPort != o.Port {
 		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort,
 			manifest.ObjectName(f.foundPaths.Destination))
@@ -64,6 +75,38 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 			f.foundPaths.describeFirstProxyKind())
 	}
 	return f.foundPaths, nil
+}
+
+// findPaths adds the paths for each way in which the client may be enrolled.
+func (f *pathFinder) findPaths() error {
+	destination := f.foundPaths.Destination
+	if destination.Kind == "Gateway" {
+		f.when("").findGatewayPaths()
+		return nil
+	}
+	for _, c := range classifyClient(f.manifests, destination, &f.ClientAndDestinationOptions) {
+		g := f.assuming(c.condition)
+		g.client = c
+		if c.outsideMesh && c.condition == "" {
+			f.addNote("%s", c.waypointBypassReason)
+		}
+		if g.usesClientSidecar() {
+			g.addUnknowns(0, f.manifests.ClientUnknowns(c.workload, destination))
+		}
+		if destination.Kind == "Workload" {
+			g.findWorkloadPaths()
+		} else if err := g.findServicePaths(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// usesClientSidecar reports whether the request passes through a sidecar of the
+// client.
+func (f *pathFinder) usesClientSidecar() bool {
+	return f.client.hasSidecar &&
+		!manifest.PortListContains(f.manifests.ExcludedOutboundPorts(f.client.workload), f.foundPaths.DestinationPort)
 }
 
 // describeFirstProxyKind returns the kind of the first proxy that the request
@@ -78,8 +121,11 @@ func (p *PossibleProxyChains) describeFirstProxyKind() string {
 	return "proxy"
 }
 
+// addNote records an assumption, unless it has already been recorded.
 func (f *pathFinder) addNote(format string, args ...any) {
-	f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, fmt.Sprintf(format, args...))
+	if text := fmt.Sprintf(format, args...); !slices.Contains(f.foundPaths.AssumptionNotes, text) {
+		f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, text)
+	}
 }
 
 // newTarget returns a description of the proxy for the destination o, as input
@@ -97,19 +143,22 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// addProxySequenceToResult appends w to f.foundPaths.Paths, the possible routes
-// of the request through the mesh's proxies. It first configures each proxy in
-// w with the mesh's extension providers, which CUSTOM policies need.
+// addProxySequenceToResult completes w with the state of f and adds it to the
+// result. It configures each proxy with the mesh's extension providers, which
+// CUSTOM policies need.
 func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
+	g := f.when(w.AppliesWhenText)
+	w.Proxies = slices.Clone(w.Proxies)
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
+		g.addProxyUnknowns(i, p)
 		for _, note := range f.manifests.SetExtensionProviders(&p.Target) {
-			if !slices.Contains(f.foundPaths.AssumptionNotes, note) {
-				f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, note)
-			}
+			f.addNote("%s", note)
 		}
 	}
-	f.foundPaths.Paths = append(f.foundPaths.Paths, w)
+	w.AppliesWhenText, w.Rules, w.Routing = g.condition, f.rules, cmp.Or(w.Routing, f.routing)
+	w.Unknowns = slices.Concat(g.unknowns, w.Unknowns)
+	f.out.paths = append(f.out.paths, w)
 }
 
 // findGatewayPaths adds the paths for a Gateway destination. They represent the
@@ -135,6 +184,7 @@ func (f *pathFinder) findGatewayPaths() {
 		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
+			f.foundPaths.uncertain = true
 			f.addProxySequenceToResult(ProxySequence{
 				AppliesWhenText: "the Gateway is a waypoint", Proxies: []Proxy{p},
 			})
@@ -170,33 +220,100 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 
 // findServicePaths adds the paths to a Service or ServiceEntry: through its
 // waypoint, if it has one, and then to its pods.
-func (f *pathFinder) findServicePaths() error {
-	if s := f.manifests.Service(f.foundPaths.Destination); s != nil && s.Headless && len(s.Selector) > 0 &&
-		f.Waypoint == "" {
-		cases := f.servicePods()
-		if cases[0].workloadRef.Kind != "Workload" {
-			cases[0].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)
-		}
-		if s.Waypoint != nil || f.manifests.HasPolicyTargetingObject(s.Object) {
-			f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the "+
-				"Service do not "+
-				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
-		}
-		f.addPathsToPods(f.workloadWaypoint(&cases[0].Workload), cases)
+func (f *pathFinder) findServicePaths() (err error) {
+	f.addUnknowns(0, f.manifests.UnknownsFor(manifest.AtService, f.backend))
+	if !f.client.isGateway {
+		return f.findWaypointPaths()
+	}
+	f.routeAtGateway(func(g *pathFinder) { err = cmp.Or(err, g.findWaypointPaths()) })
+	return err
+}
+
+func (f *pathFinder) findWaypointPaths() error {
+	s := f.manifests.Service(f.backend)
+	if s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+		f.findHeadlessPaths(s)
 		return nil
 	}
-	first, err := f.serviceWaypoint()
-	if err != nil {
-		return err
+	if waypoint, with, without := f.doubtfulWaypoint(s); waypoint != "" {
+		f.assuming(without).addDirectPaths()
+		f = f.assuming(with)
+		f.Waypoint = waypoint
 	}
-	var before []Proxy
-	if first != nil && f.client.waypointBypassReason == "" {
-		before = []Proxy{*first}
-	} else if first != nil && !f.client.outsideMesh {
+	first, err := f.serviceWaypoint()
+	switch {
+	case err != nil:
+		return err
+	case first != nil && f.client.waypointBypassReason == "":
+		f.routeInMesh([]Proxy{*first})
+		return nil
+	case first != nil && !f.client.outsideMesh:
 		f.addNote("%s", f.client.waypointBypassReason)
 	}
-	f.addPathsToPods(before, f.servicePods())
+	f.addDirectPaths()
 	return nil
+}
+
+// addDirectPaths adds the paths to the destination's pods without a waypoint.
+func (f *pathFinder) addDirectPaths() {
+	if f.usesClientSidecar() {
+		f.routeInMesh(nil)
+	} else {
+		f.addPathsToPods(nil, f.servicePods())
+	}
+}
+
+func (f *pathFinder) findHeadlessPaths(s *istio.Service) {
+	if s.Waypoint != nil || f.manifests.HasPolicyTargetingObject(s.Object) {
+		f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the Service do not "+
+			"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
+	}
+	if f.client.waypointBypassReason != "" || f.client.isGateway {
+		f.addDirectPaths()
+		return
+	}
+	cases := f.servicePods()
+	for i := range cases {
+		if cases[i].workloadRef.Kind != "Workload" {
+			cases[i].Waypoint, _ = f.manifests.NamespaceWaypoint(s.Namespace)
+		}
+	}
+	f.addPathsToPodAddresses(cases)
+}
+
+// doubtfulWaypoint returns the namespace/name of a waypoint that s may or may
+// not use, with a description of both cases. The name is empty if there is no
+// such doubt. Waypoints are often created and enrolled with istioctl.
+func (f *pathFinder) doubtfulWaypoint(s *istio.Service) (waypoint, with, without string) {
+	switch {
+	case s == nil || f.Waypoint != "" || f.client.waypointBypassReason != "":
+	case s.Waypoint != nil:
+		if len(s.Selector) > 0 && len(f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)) > 0 &&
+			f.mayBeMissing(*s.Waypoint) {
+			name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
+			return name, "the Gateway " + name + " exists", "the Gateway " + name + " does not exist"
+		}
+	case f.manifests.MayBeLabeled(s.Namespace) && f.DefaultPodMode != istio.HasSidecar:
+		if f.manifests.HasPolicyTargetingObject(s.Object) {
+			waypoint = s.Namespace + "/waypoint"
+		}
+		for i := range f.manifests.Mesh.Gateways {
+			if g := &f.manifests.Mesh.Gateways[i]; g.Namespace == s.Namespace && g.IsWaypoint() && g.Takes("service") {
+				waypoint = g.Namespace + "/" + g.Name
+			}
+		}
+		return waypoint, "the Namespace is labeled to use " + waypoint, "the Service uses no waypoint"
+	}
+	return "", "", ""
+}
+
+// mayBeMissing reports whether the input describes the namespace of a waypoint
+// but not the waypoint, and leaves open whether it exists.
+func (f *pathFinder) mayBeMissing(waypoint istio.Object) bool {
+	_, hasNamespace := f.manifests.NamespaceWaypoint(waypoint.Namespace)
+	return hasNamespace && len(f.manifests.Mesh.Services) > 0 &&
+		f.manifests.GatewayByName(waypoint.Namespace, waypoint.Name) == nil &&
+		!f.manifests.LacksGateway(waypoint)
 }
 
 // serviceWaypoint returns the waypoint that handles the Service's traffic, or
@@ -207,7 +324,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	forAll := f.hasGatewayClassPolicy()
 	named := f.manifests.HasPolicyTargetingObject(o) ||
 		f.manifests.HasAuthentication(&manifest.Target{
-			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace()},
+			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace(), Objects: []istio.Object{o}},
 		})
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
@@ -215,7 +332,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 				f.addNote("%s %s, so policies that target it are not enforced; check the "+
 					"istio.io/use-waypoint label on "+
 					"it or its Namespace", manifest.ObjectName(o), reason)
-			} else if svc.Waypoint != nil {
+			} else if svc.Waypoint != nil || f.manifests.RejectingWaypoint(o) != nil {
 				f.addNote("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), reason)
 			}
 			return nil, nil
@@ -230,7 +347,9 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	if (err != nil || t.Gateway.Name == "") && !named && !forAll {
 		return nil, nil //nolint:nilerr // no policy depends on the waypoint
 	}
-	f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, t.AssumptionNotes...)
+	for _, note := range t.AssumptionNotes {
+		f.addNote("%s", note)
+	}
 	t.TCP = f.TCP
 	switch {
 	case t.Gateway.Name == "" && !named:
@@ -250,7 +369,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	}
 	return &Proxy{
 		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.foundPaths.DestinationPort,
-		PrecedingURLRewrites: f.findURLRewritesAtEachProxy(false),
+		PrecedingRules: f.rules,
 	}, nil
 }
 
@@ -267,6 +386,10 @@ const gatewayGroup = "gateway.networking.k8s.io"
 // noWaypointReason returns the reason why traffic to s does not pass through a
 // waypoint. It returns "" if the traffic does, or if that is unknown.
 func (f *pathFinder) noWaypointReason(s *istio.Service) string {
+	if w := f.manifests.RejectingWaypoint(s.Object); w != nil {
+		return "is labeled to use waypoint " + w.Namespace + "/" + w.Name +
+			", whose allowedRoutes exclude its namespace"
+	}
 	if s.Waypoint == nil {
 		if s.WaypointUnknown {
 			return ""
@@ -275,7 +398,7 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	}
 	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
 	switch g := f.manifests.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name); {
-	case g == nil && !f.manifests.Mesh.Partial && f.manifests.HasNamespace(s.Waypoint.Namespace):
+	case g == nil && f.manifests.LacksGateway(*s.Waypoint):
 		return "is labeled to use waypoint " + name + ", which does not exist"
 	case g != nil && !g.IsWaypoint():
 		return "is labeled to use waypoint " + name + ", which has class " + g.Class
@@ -283,24 +406,4 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 		return "is labeled to use waypoint " + name + ", which is labeled istio.io/waypoint-for: " + g.For
 	}
 	return ""
-}
-
-// findURLRewritesAtEachProxy returns the VirtualService and HTTPRoute rules
-// that may rewrite the request's host or path on its route to the destination.
-// The result has up to two lists, in the order in which they apply. The first
-// has the rules of the client, if it is a gateway. The second has the mesh
-// rules, which apply if the client has a sidecar or if behindWaypoint is true.
-func (f *pathFinder) findURLRewritesAtEachProxy(behindWaypoint bool) [][]*manifest.URLRewriteRoute {
-	var ofGateway, ofMesh []*manifest.URLRewriteRoute
-	for _, r := range f.manifests.URLRewriteRoutesForService(f.foundPaths.Destination) {
-		switch {
-		case len(r.Gateways) == 0 && (behindWaypoint || f.client.hasSidecar):
-			ofMesh = append(ofMesh, r)
-		case len(r.Gateways) > 0 && f.client.isGateway &&
-			(f.client.gatewayName == "" || slices.Contains(r.Gateways, f.client.gatewayName)):
-			ofGateway = append(ofGateway, r)
-		}
-	}
-	return slices.DeleteFunc([][]*manifest.URLRewriteRoute{ofGateway, ofMesh},
-		func(r []*manifest.URLRewriteRoute) bool { return r == nil })
 }

@@ -1,7 +1,6 @@
 package proxypath
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -51,7 +50,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
 		p.PrecedingWaypointIdentity == "" {
 		if p.Port != 0 {
-			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
+			f.addNote("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)
 			return []inboundConnectionMode{{bypassesSidecar: true}}
 		}
@@ -74,7 +73,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 			}
 		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
 			t.plaintext = true
-			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
+			f.addNote("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
 		if !slices.ContainsFunc(all, func(o inboundConnectionMode) bool {
 			o.appliesWhenText = t.appliesWhenText
@@ -92,46 +91,48 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 // clientConnectsWithoutMTLS reports whether the client connects to a pod
 // without mutual TLS.
 func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
-	if f.client.outsideMesh {
+	w := p.Target.Workload
+	switch {
+	case f.client.outsideMesh:
 		return true
-	}
-	if manifest.PortListContains(f.client.outboundPortsBypassingSidecar, f.foundPaths.DestinationPort) {
-		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
+	case f.client.hasSidecar && !f.usesClientSidecar():
+		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
 			"connection has no identity", f.foundPaths.DestinationPort)
 		return true
-	}
-	if f.foundPaths.Destination.Kind != "Workload" || f.TargetName == "" || p.Enforcer != istio.BySidecar {
+	case f.backend.Kind != "Workload":
+		s := f.manifests.Service(f.backend)
+		return (f.client.hasSidecar || f.client.isGateway) && s != nil && s.Headless && !f.hasOnlySidecars(s)
+	case f.TargetName == "":
+		return false
+	case !f.client.hasSidecar || w.Name == "":
+		// For pods that are not in the input, the user usually means calls to
+		// their Service.
+		if p.Enforcer == istio.BySidecar && !f.SkipTargetNameCheck &&
+			len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
+			f.addNote("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
+				"plaintext, which has no identity")
+		}
 		return false
 	}
-	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a
-	// headless Service.
-	w, served := p.Target.Workload, false
-	for i := range f.manifests.Mesh.Services {
-		if s := &f.manifests.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
-			matchesSelector(w.Labels, s.Selector) {
-			if s.Headless {
-				return false
-			}
-			served = true
+	// A sidecar uses mutual TLS for a pod IP only on a port of a headless
+	// Service. On an HTTP port, it recognizes that Service only by its name.
+	for _, s := range f.manifests.ServicesOf(w) {
+		if s.Headless && slices.ContainsFunc(s.Ports, func(p istio.Port) bool {
+			return (f.port == 0 || p.Number == f.port) && (!p.HTTP || f.manifests.IsSniffed(s.Object, p.Number))
+		}) {
+			return !f.hasOnlySidecars(s)
 		}
 	}
-	// If the input has no Service for the workload, the user usually means
-	// calls to its Service.
-	if served && f.client.hasSidecar {
-		f.addNoteOnce(
-			"the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
-				"with the Service to evaluate calls to the Service")
-		return true
-	}
-	if !f.SkipTargetNameCheck && len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
-		f.addNoteOnce("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
-			"plaintext, which has no identity")
-	}
-	return false
+	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
+		"with the Service to evaluate calls to the Service")
+	return true
 }
 
-func (f *pathFinder) addNoteOnce(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(f.foundPaths.AssumptionNotes, text) {
-		f.foundPaths.AssumptionNotes = append(f.foundPaths.AssumptionNotes, text)
-	}
+// hasOnlySidecars reports whether all pods of s may have sidecars. An Envoy
+// sends plaintext to all pods of a headless Service unless they do.
+func (f *pathFinder) hasOnlySidecars(s *istio.Service) bool {
+	return !slices.ContainsFunc(f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector), func(w *istio.Workload) bool {
+		return w.Mode != istio.ModeUnknown &&
+			!slices.Contains(enrolledModes(f.manifests, w, f.DefaultPodMode), istio.HasSidecar)
+	})
 }

@@ -34,7 +34,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 			by := enforcementOf(p).By
 			for k := range set.Mesh.Workloads {
 				w := &set.Mesh.Workloads[k]
-				if w.Mode == istio.ModeUnknown || w.Gateway {
+				if w.Mode == istio.ModeUnknown || w.Gateway || set.MayBeLabeled(w.Namespace) {
 					continue
 				}
 				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
@@ -61,7 +61,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 			}
 			for k := range set.Mesh.Services {
 				s := &set.Mesh.Services[k]
-				if s.WaypointUnknown {
+				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) {
 					continue
 				}
 				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{

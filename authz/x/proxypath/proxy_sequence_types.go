@@ -32,6 +32,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -52,6 +53,9 @@ type ClientAndDestinationOptions struct {
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
 	DefaultPodMode istio.Mode
+	// ClientsHaveSidecars makes a client that is not in the input one with a
+	// sidecar, instead of one in ambient mode.
+	ClientsHaveSidecars bool
 	// SkipTargetNameCheck indicates that TargetName cannot be misspelled, for
 	// example because it was taken from a log. The destination then does not
 	// need to be in the input.
@@ -71,7 +75,8 @@ type PossibleProxyChains struct {
 	// specified TCP.
 	IsPlainTCP bool
 	// Paths has one element, unless the input leaves something unspecified or
-	// the destination's pods differ.
+	// the destination's pods differ. It disregards routes; see
+	// [PossibleProxyChains.For].
 	Paths []ProxySequence
 	// VariesOnlyByDestinationPod is true if the input leaves nothing
 	// unspecified, so that the path of a request depends only on which pod
@@ -82,6 +87,11 @@ type PossibleProxyChains struct {
 	// AssumptionNotes describes the assumptions that were made to find the
 	// paths.
 	AssumptionNotes []string
+	// Rules lists the route rules among which the proxies choose.
+	Rules []*mesh.Rule
+
+	routed    *branch // nil if no route applies
+	uncertain bool    // the input leaves something unspecified
 }
 
 // A ProxySequence is the sequence of proxies that evaluate a request. It has no
@@ -91,6 +101,20 @@ type ProxySequence struct {
 	// pods have sidecars". It is empty if the path is certain.
 	AppliesWhenText string
 	Proxies         []Proxy
+	// Rules lists the route rules that send a request along this path.
+	Rules []*mesh.Rule
+	// Routing says where the request goes, if a route diverts it from the
+	// destination's pods.
+	Routing string
+	// Unknowns lists the objects on the path whose effect is not predicted.
+	Unknowns []Unknown
+}
+
+// An Unknown is an object on a [ProxySequence] whose effect is not predicted.
+type Unknown struct {
+	*manifest.Unknown
+	// After is the number of proxies that decide before the object takes effect.
+	After int
 }
 
 // A Proxy is a waypoint, gateway, sidecar or ztunnel in a [ProxySequence].
@@ -113,10 +137,9 @@ type Proxy struct {
 	// RejectionReason explains why the proxy closes the connection before it
 	// evaluates any policy. It is empty if the proxy accepts the connection.
 	RejectionReason string
-	// PrecedingURLRewrites holds the routes that rewrite the path and host
-	// before the proxy sees the request. It has one list for each preceding
-	// proxy, in order.
-	PrecedingURLRewrites [][]*manifest.URLRewriteRoute
+	// PrecedingRules holds the route rules that earlier proxies apply to the
+	// request, in order.
+	PrecedingRules []*mesh.Rule
 }
 
 // ToRequestAsReceived returns the client's request q as the proxy p sees it.
@@ -135,13 +158,8 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	if p.PrecedingWaypointIdentity != "" {
 		q.ClientIdentity, q.SourceIP = p.PrecedingWaypointIdentity, netip.Addr{}
 	}
-	for _, ofProxy := range p.PrecedingURLRewrites {
-		for _, r := range ofProxy {
-			if host, path, changed := r.Rewrite(&q); changed && !q.IsTCPConnection {
-				q.Host, q.Path = host, path
-				break
-			}
-		}
+	for _, rule := range p.PrecedingRules {
+		q = rule.Apply(q)
 	}
 	return q
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
@@ -47,6 +49,11 @@ the input is not enough to decide.`,
 			if err != nil {
 				return err
 			}
+			if target := parseTargetFlag(q.TargetName, q.namespace); target != nil {
+				versions = preferVariants(versions, func(s *manifest.Set) bool {
+					return slices.Contains(s.Targets(), target[0])
+				})
+			}
 			if len(versions) > 1 {
 				return q.checkEachOverlay(cmd, versions)
 			}
@@ -69,7 +76,7 @@ the input is not enough to decide.`,
 // codes would differ, the command exits with exitError.
 func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
-	outcomes := map[string]bool{}
+	outcomes, decisions := map[string]bool{}, map[string]int{}
 	for i, v := range versions {
 		variantRun := *q
 		variantRun.manifests = v.Set
@@ -81,8 +88,11 @@ func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest
 		r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
 		results[i] = r
 		outcomes[r.Decision+" "+r.Reason+fmt.Sprint(r.DecidingPolicy)] = true
+		decisions[r.Decision]++
 	}
-	if len(outcomes) == 1 {
+	// JSON has room for one result, so equal decisions are enough there.
+	if len(outcomes) == 1 || q.outputFormat == "json" && errs[0] == nil &&
+		decisions[results[0].Decision] == len(versions) {
 		if errs[0] != nil {
 			return errs[0]
 		}
@@ -91,8 +101,7 @@ func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest
 		return results[0].printAndExit(cmd, q.outputFormat, writeCheckResult)
 	}
 	if q.outputFormat == "json" {
-		return errors.New("the decision differs between the input's overlays or environments; -o json requires you " +
-			"to choose one with --variant")
+		return fmt.Errorf("the decision differs: %w", chooseVariantError(versions))
 	}
 	codes := map[int]bool{}
 	for i, v := range versions {
@@ -111,6 +120,9 @@ func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest
 		default:
 			codes[exitOK] = true
 		}
+	}
+	if len(codes) > 1 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: the overlays or environments disagree; choose one with --variant")
 	}
 	if len(codes) > 1 || codes[exitError] {
 		return exitStatus(exitError)
@@ -164,6 +176,10 @@ func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	printResultsOfOtherPolicyActions(w, r)
 	writeClosestRule(w, "  ", r.ClosestAllowRule)
+	for _, u := range r.Unknowns {
+		fmt.Fprintf(w, "  %s (%s): %s\n", lint.EscapeControlChars(u.Object),
+			manifest.SourceLocation{File: u.File, Line: u.Line}, lint.EscapeControlChars(u.Reason))
+	}
 	if r.Decision == undeterminedDecisionLabel {
 		writePossibleDecisions(w, r)
 	}

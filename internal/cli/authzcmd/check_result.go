@@ -46,6 +46,9 @@ type checkResult struct {
 	Notes             []string      `json:"notes,omitempty"`
 	// SkippedManifestFiles is the relevant input that could not be evaluated.
 	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	// Unknowns lists the objects that could change the decision, but whose effect
+	// is not predicted.
+	Unknowns []unknownObject `json:"notEvaluated,omitempty"`
 	// DecidingProxy is the proxy that makes the decision. It is nil if that is
 	// the waypoint named in Target.
 	DecidingProxy *proxySummary `json:"by,omitempty"`
@@ -61,6 +64,14 @@ type checkResult struct {
 	// do not apply to the request.
 	UnappliedPolicies        []inapplicablePolicy      `json:"notEnforcedHere,omitempty"`
 	WherePoliciesAreEnforced []policyEnforcementReport `json:"enforcement,omitempty"`
+}
+
+// An unknownObject is the JSON form of a [manifest.Unknown].
+type unknownObject struct {
+	Object string `json:"object"`
+	File   string `json:"file"`
+	Line   int    `json:"line,omitempty"`
+	Reason string `json:"reason"`
 }
 
 // undeterminedDecisionLabel is the authorization decision that is reported when

@@ -5,10 +5,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
@@ -44,16 +45,19 @@ type diffCommandRunner struct {
 	// changedPolicies is the set of policies that differ between the two
 	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
+	// comparedPolicies holds the changed policies that a comparison covered.
+	comparedPolicies   map[string]bool
+	hasUnpairedVariant bool // an overlay exists on one side only
+	searched           bool // some comparison generated requests
 	// uncomparedTargetMessages has a message for each target that was not
 	// compared because its enforcing proxies could not be determined.
 	uncomparedTargetMessages []string
 	// unevaluatedInputFiles lists the unevaluated input files that differ
 	// between the two sides or that could hide the effect of a change.
 	unevaluatedInputFiles unevaluatedManifestFiles
-	// extraClientIdentities are additional identities to test, because their
-	// requests may pass other proxies than those of the clients that the
-	// policies name.
-	extraClientIdentities []string
+	clients               [][]string // see policydiff.Options
+	// unknownMessages describes the unknown objects on the changed paths.
+	unknownMessages []string
 }
 
 func diffCommand() *cobra.Command {
@@ -127,7 +131,7 @@ func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	r.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
-	r.buildKustomizeOverlays, r.quiet = true, true
+	r.quiet = true
 	var sides [2][]manifest.OverlayManifests
 	for i, arg := range args {
 		r.oldAndNewInputNames[i], r.files = arg, []string{arg}
@@ -136,50 +140,11 @@ func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
-	if err := r.buildMissingOverlays(cmd, &sides); err != nil {
-		return err
-	}
 	r.manifestCache = nil // release the cache, which is large
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
 	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
-}
-
-// buildMissingOverlays ensures that the old and the new manifests of a diff
-// include the same kustomize overlays. An overlay is normally built only if it
-// patches policies. If that is true in just one of the two versions, this
-// function builds the overlay in the other version too. An added or removed
-// patch then appears in the diff.
-func (r *diffCommandRunner) buildMissingOverlays(cmd *cobra.Command, sides *[2][]manifest.OverlayManifests) error {
-	for i, side := range *sides {
-		for _, v := range side {
-			relativeDir, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath)
-			if !v.IsKustomizeBuildOutput || err != nil {
-				continue
-			}
-			other := filepath.Join(r.oldAndNewInputNames[1-i], relativeDir)
-			if _, err := os.Stat(other); err != nil ||
-				slices.ContainsFunc(sides[1-i], func(o manifest.OverlayManifests) bool {
-					return o.OverlayPath == other
-				}) {
-				continue
-			}
-			one := inputFlags{
-				files: []string{other}, namespace: r.namespace, manifestCache: r.manifestCache, quiet: true,
-			}
-			set, err := one.loadManifests(cmd)
-			if err != nil {
-				return err
-			}
-			if r.overlayName != "" { // compare only the selected variant
-				sides[1-i] = nil
-			}
-			sides[1-i] = append(sides[1-i],
-				manifest.OverlayManifests{OverlayPath: other, IsKustomizeBuildOutput: true, Set: set})
-		}
-	}
-	return nil
 }
 
 // A kustomizeOverlayBeforeAndAfter holds the old and the new Kubernetes
@@ -211,6 +176,7 @@ func (r *diffCommandRunner) matchOldAndNewOverlays(
 			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
+					r.hasUnpairedVariant = true
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
 						"inputs and was not compared\n", v.OverlayPath)
 				}
@@ -279,6 +245,9 @@ func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomiz
 	for _, one := range all {
 		worst = max(worst, one.exitCode)
 	}
+	if worst == exitOK && r.hasUnpairedVariant {
+		worst = exitError
+	}
 	if worst != exitOK {
 		return exitStatus(worst)
 	}
@@ -290,6 +259,11 @@ func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomiz
 func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 	var err error
 	for i, set := range r.oldAndNewManifests {
+		// What only one side defines does not exist on the other.
+		other := r.oldAndNewManifests[1-i]
+		set.AbsentGateways = other.Mesh.Gateways
+		set.HasAllAuthentications = set.HasAllAuthentications || other.HasAllAuthentications ||
+			len(other.Authentications) > 0
 		if r.oldAndNewPathNormalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
 			return nil, err
 		}
@@ -312,7 +286,7 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 			Differences  []*changedDecisionsForServices `json:"differences"`
 			NotCompared  []string                       `json:"notCompared"`
 			SkippedInput unevaluatedManifestFiles       `json:"skippedInput,omitempty"`
-		}{found, r.describeInputMissingFromDiff(found), r.unevaluatedInputFiles})
+		}{found, r.describeInputMissingFromDiff(), r.unevaluatedInputFiles})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
@@ -323,11 +297,17 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 		out.exitCode = exitError
 	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
-	case len(r.uncomparedTargetMessages) > 0 && len(r.changedPolicies) > 0:
+	case r.isIncomplete():
 		out.exitCode = exitError
 	}
 	out.outputText = b.String()
 	return out, err
+}
+
+// isIncomplete reports whether something changed whose effect was not compared.
+func (r *diffCommandRunner) isIncomplete() bool {
+	return r.unevaluatedInputFiles.anyMayAffectResult() || len(r.unknownMessages)+len(r.uncomparedPolicies()) > 0 ||
+		len(r.uncomparedTargetMessages) > 0 && len(r.changedPolicies) > 0
 }
 
 func hasDecisionChanges(found []*changedDecisionsForServices) bool {
@@ -404,7 +384,8 @@ func (r *diffCommandRunner) targetNames() ([]string, error) {
 	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.DestinationsAffectedByPolicies)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !listSkippedManifestFiles(r.oldAndNewManifests[0]).anyMayAffectResult() &&
+	if len(out) == 0 && len(r.oldAndNewManifests[0].Mesh.Workloads)+len(r.oldAndNewManifests[1].Mesh.Workloads) == 0 &&
+		!listSkippedManifestFiles(r.oldAndNewManifests[0]).anyMayAffectResult() &&
 		!listSkippedManifestFiles(r.oldAndNewManifests[1]).anyMayAffectResult() {
 		for _, set := range r.oldAndNewManifests {
 			if len(set.Policies) == 0 &&
@@ -438,68 +419,150 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.extraClientIdentities = slices.Concat(proxypath.RepresentativeClientIdentities(r.oldAndNewManifests[0]),
-		proxypath.RepresentativeClientIdentities(r.oldAndNewManifests[1]))
-	slices.Sort(r.extraClientIdentities)
-	r.extraClientIdentities = slices.Compact(r.extraClientIdentities)
+	r.clients = policydiff.GroupClients(r.oldAndNewManifests[0], r.oldAndNewManifests[1], r.podDataplaneMode)
+	all := slices.Concat(parallelMap(targets, r.prepareComparisons)...)
+	if r.TargetName == "" {
+		all = append(all, r.furtherComparisons(targets)...)
+	}
+	// Secondary comparisons go last, so that they can omit what others report.
+	slices.SortStableFunc(all, func(a, b comparison) int {
+		return cmp.Compare(strconv.FormatBool(a.secondary), strconv.FormatBool(b.secondary))
+	})
 	var out []*changedDecisionsForServices
 	known := map[string]*changedDecisionsForServices{}
-	for _, keyed := range parallelMap(targets, r.buildComparisonKeyPerProtocol) {
-		for _, k := range keyed {
-			name, tcp, key, same, err := k.targetName, k.isTCP, k.fingerprint, k.unchanged, k.err
-			sides, o := r.oldAndNewTargetConfigs(name, tcp)
-			if err != nil && r.TargetName == "" && !errors.As(err, new(manifest.Errors)) {
-				r.uncomparedTargetMessages = append(r.uncomparedTargetMessages,
-					fmt.Sprintf("%s was not compared: %v", name, err))
-				continue
-			}
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", name, err)
-			}
-			key += fmt.Sprint(o.Ports)
-			if d := known[key]; d != nil {
-				d.Targets = append(d.Targets, name)
-				continue
-			}
-			report := &policydiff.Report{}
-			if !same {
-				if report, err = policydiff.Compare(sides[0], sides[1], o); err != nil {
-					return nil, fmt.Errorf("%s: %w", name, err)
-				}
-			}
-			d := &changedDecisionsForServices{Targets: []string{name}, Protocol: "HTTP", Report: report, CheckCommandLines: []string{}}
-			if tcp {
-				d.Protocol = "TCP"
-			}
-			for _, c := range report.Changes {
-				d.CheckCommandLines = append(d.CheckCommandLines, r.checkCommandLine(name, &c.ExampleRequest))
-			}
-			known[key] = d
+	reported := map[[2]policydiff.AuthzOutcome]bool{}
+	for _, c := range all {
+		if c.err != nil && r.TargetName == "" && !errors.As(c.err, new(manifest.Errors)) {
+			r.uncomparedTargetMessages = appendUnique(r.uncomparedTargetMessages,
+				[]string{fmt.Sprintf("%s was not compared: %v", c.target, c.err)})
+			continue
+		}
+		if c.err != nil {
+			return nil, fmt.Errorf("%s: %w", c.target, c.err)
+		}
+		key := fmt.Sprint(c.fingerprint, c.secondary)
+		if d := known[key]; d != nil {
+			d.Targets = append(d.Targets, c.target)
+			continue
+		}
+		d, err := r.compare(&c, reported)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", c.target, err)
+		}
+		known[key] = d
+		if !c.secondary || len(d.Changes) > 0 {
 			out = append(out, d)
+		}
+		for _, e := range d.PolicyEdits {
+			r.comparedPolicies[e.Namespace+"/"+e.Name] = true
 		}
 	}
 	return out, nil
 }
 
-// A policyComparisonKey summarizes the old and the new policies of one Service
-// or workload for one protocol. Targets with the same fingerprint have the same
-// decision changes, so they are compared only once. See
+// A comparison is the work for one protocol of one target. Comparisons with the
+// same fingerprint have the same result. See
 // [policydiff.DestinationPolicyFingerprint].
-type policyComparisonKey struct {
-	targetName, fingerprint string
-	isTCP, unchanged        bool
-	err                     error
+type comparison struct {
+	policydiff.Traffic
+	target, fingerprint string
+	sides               [2]policydiff.PolicyRevision
+	unchanged           bool
+	// secondary is true for a comparison whose changes mostly repeat those of
+	// others, such as calls to the addresses of a Service's pods.
+	secondary bool
+	err       error
 }
 
-func (r *diffCommandRunner) buildComparisonKeyPerProtocol(target string) (out []policyComparisonKey) {
-	for _, tcp := range r.tcpOptionValuesForTarget(target) {
-		sides, _ := r.oldAndNewTargetConfigs(target, tcp)
-		key, same, err := policydiff.DestinationPolicyFingerprint(sides[0], sides[1], func(policy string) bool {
-			return r.changedPolicies[policy]
-		})
-		out = append(out, policyComparisonKey{target, key, tcp, same, err})
+func (r *diffCommandRunner) prepareComparisons(target string) (out []comparison) {
+	all := policydiff.TrafficTo(r.parseTarget(target), r.oldAndNewManifests[0], r.oldAndNewManifests[1])
+	if r.TCP {
+		i := max(slices.IndexFunc(all, func(t policydiff.Traffic) bool { return t.TCP }), 0)
+		all = []policydiff.Traffic{{TCP: true, Options: all[i].Options}}
+	}
+	for _, t := range all {
+		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
+		c.MaxRequests, c.Clients = r.maxRequestsPerTarget, r.clients
+		for i, set := range r.oldAndNewManifests {
+			c.sides[i] = policydiff.PolicyRevision{
+				Manifests: set, PathOptions: r.oldAndNewPathNormalization[i],
+				Options: r.proxyPathOptions(target, t.TCP),
+			}
+			c.sides[i].Options.SkipTargetNameCheck = true
+		}
+		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
+			func(policy string) bool { return r.changedPolicies[policy] })
+		out = append(out, c)
 	}
 	return out
+}
+
+// parseTarget returns the object that a valid target name refers to.
+func (r *diffCommandRunner) parseTarget(name string) istio.Object {
+	if o, err := manifest.ParseObjectInNamespace(name, r.namespace); err == nil {
+		return o
+	}
+	parts := strings.Split(name, "/")
+	if len(parts) < 3 {
+		return istio.Object{Kind: "Workload", Namespace: r.namespace, Name: parts[len(parts)-1]}
+	}
+	return istio.Object{Kind: "Workload", Namespace: parts[1], Name: parts[2]}
+}
+
+// furtherComparisons returns the comparisons for the Services and pod addresses
+// that are not among targets. A route, a PeerAuthentication or a label can
+// change their decisions too.
+func (r *diffCommandRunner) furtherComparisons(targets []string) []comparison {
+	var names []string
+	for _, set := range r.oldAndNewManifests {
+		for _, o := range policydiff.Destinations(set) {
+			if _, found := slices.BinarySearch(targets, manifest.ObjectName(o)); !found {
+				names = append(names, manifest.ObjectName(o))
+			}
+		}
+	}
+	slices.Sort(names)
+	all := slices.Concat(parallelMap(slices.Compact(names), r.prepareComparisons)...)
+	for i := range all {
+		all[i].secondary = true
+	}
+	return all
+}
+
+// compare runs c. It adds the changes to reported, and omits those that are
+// already there if c is secondary.
+func (r *diffCommandRunner) compare(
+	c *comparison, reported map[[2]policydiff.AuthzOutcome]bool,
+) (d *changedDecisionsForServices, err error) {
+	d = &changedDecisionsForServices{
+		Targets: []string{c.target}, Protocol: "HTTP", Report: &policydiff.Report{}, CheckCommandLines: []string{},
+	}
+	if c.TCP {
+		d.Protocol = "TCP"
+	}
+	if c.unchanged {
+		return d, nil
+	}
+	if d.Report, err = policydiff.Compare(c.sides[0], c.sides[1], c.Options); err != nil {
+		return nil, err
+	}
+	r.searched = true
+	d.Changes = slices.DeleteFunc(d.Changes, func(change policydiff.DecisionChange) bool {
+		return c.secondary && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
+	})
+	for _, change := range d.Changes {
+		reported[[2]policydiff.AuthzOutcome{change.Before, change.After}] = true
+		d.CheckCommandLines = append(d.CheckCommandLines, r.checkCommandLine(c.target, &change.ExampleRequest))
+	}
+	for _, u := range d.Unknowns {
+		text := "%s is unchanged and was not evaluated, but may affect the result: %s"
+		if u.Changed {
+			text = "%s applies differently, but was not compared: %s"
+		}
+		r.unknownMessages = appendUnique(r.unknownMessages,
+			[]string{lint.EscapeControlChars(fmt.Sprintf(text, u, u.Reason))})
+	}
+	return d, nil
 }
 
 // parallelMap calls f for each element of the input slice, using all CPUs, and
@@ -519,68 +582,10 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	return out
 }
 
-// servicePorts returns the ports that the named Service has in either input:
-// its non-HTTP ports if tcp is true, and its HTTP ports otherwise. It returns
-// nil if there are none or if neither input has the Service.
-func (r *diffCommandRunner) servicePorts(name string, tcp bool) []uint16 {
-	o, err := manifest.ParseObjectInNamespace(name, r.namespace)
-	if err != nil {
-		return nil
-	}
-	var out []uint16
-	for _, set := range r.oldAndNewManifests {
-		s := set.Service(o)
-		if s == nil {
-			continue
-		}
-		for _, p := range s.Ports {
-			if p.HTTP != tcp && !slices.Contains(out, p.Number) {
-				out = append(out, p.Number)
-			}
-		}
-	}
-	return out
-}
-
-// tcpOptionValuesForTarget returns the values of the TCP option with which the
-// diff must evaluate the named destination. The result is {false} for HTTP only
-// and {true} for TCP only. It is {false, true} for a Service that has both HTTP
-// and TCP ports.
-func (r *diffCommandRunner) tcpOptionValuesForTarget(name string) []bool {
-	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
-	case r.TCP:
-		return []bool{true}
-	case http != nil && tcp != nil:
-		return []bool{false, true}
-	case tcp != nil:
-		return []bool{true}
-	}
-	return []bool{false}
-}
-
-// oldAndNewTargetConfigs returns the old and the new configuration of the named
-// Service or workload, and the options for comparing them with
-// [policydiff.Compare].
-func (r *diffCommandRunner) oldAndNewTargetConfigs(
-	name string, tcp bool,
-) (sides [2]policydiff.PolicyRevision, o policydiff.Options) {
-	o.MaxRequests, o.ExtraClientIdentities = r.maxRequestsPerTarget, r.extraClientIdentities
-	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {
-		o.DefaultRequest.Port = o.Ports[0]
-	}
-	for i, set := range r.oldAndNewManifests {
-		sides[i] = policydiff.PolicyRevision{
-			Manifests: set, PathOptions: r.oldAndNewPathNormalization[i], Options: r.proxyPathOptions(name, tcp),
-		}
-		sides[i].Options.SkipTargetNameCheck = true
-	}
-	return sides, o
-}
-
 // findChangedPolicies sets r.changedPolicies to the policies that differ
 // between the two inputs. It returns an error if any policy is invalid.
 func (r *diffCommandRunner) findChangedPolicies() error {
-	r.changedPolicies = map[string]bool{}
+	r.changedPolicies, r.comparedPolicies = map[string]bool{}, map[string]bool{}
 	for i, set := range r.oldAndNewManifests {
 		var errs []error
 		for j := range set.Policies {

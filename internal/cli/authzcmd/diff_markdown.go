@@ -40,9 +40,9 @@ func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisions
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.unevaluatedInputFiles.anyMayAffectResult() {
-		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed in files that could not be "+
-			"read. They are listed below.")
+	if r.unevaluatedInputFiles.anyMayAffectResult() || r.isIncomplete() && !hasDecisionChanges(found) {
+		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed through input that was not "+
+			"compared. It is listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {
 		fmt.Fprintln(w, "\nNo decision changes were found.")
 	}
@@ -63,7 +63,7 @@ func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisions
 			effect[line] = effect[line] || e.AffectsAuthzDecisions
 		}
 	}
-	notCompared := r.describeInputMissingFromDiff(found)
+	notCompared := r.describeInputMissingFromDiff()
 	if len(order)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}

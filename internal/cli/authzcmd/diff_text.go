@@ -43,16 +43,19 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 			fmt.Fprintf(w, "%s, but the search found no request whose decision changes as a result\n", description)
 		}
 	}
-	notCompared := r.describeInputMissingFromDiff(found)
+	notCompared := r.describeInputMissingFromDiff()
 	for _, description := range notCompared {
 		fmt.Fprintln(w, description)
 	}
 	switch {
-	case changes == 0 && r.unevaluatedInputFiles.anyMayAffectResult():
+	case changes == 0 && r.isIncomplete():
 		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
 		return
 	case requests == 0 && len(notCompared) > 0:
 		fmt.Fprintln(w, "no other changes: all other policies are identical")
+		return
+	case requests == 0 && r.searched:
+		fmt.Fprintln(w, "no decision changes found (this is a search, not a proof)")
 		return
 	case requests == 0:
 		fmt.Fprintln(w, "no changes: the policies are identical")
@@ -74,21 +77,23 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 // whose effect the diff does not show. These are targets and files that were
 // not evaluated, policies that apply to no compared target, and
 // RequestAuthentications.
-func (r *diffCommandRunner) describeInputMissingFromDiff(found []*changedDecisionsForServices) []string {
-	compared := map[string]bool{}
-	for _, d := range found {
-		for _, e := range d.PolicyEdits {
-			compared[e.Namespace+"/"+e.Name] = true
-		}
-	}
-	out := append([]string{}, r.uncomparedTargetMessages...)
+func (r *diffCommandRunner) describeInputMissingFromDiff() []string {
+	out := append([]string{}, slices.Concat(r.uncomparedTargetMessages, r.unknownMessages)...)
 	for _, k := range r.unevaluatedInputFiles {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
-		if k.DiffersBetweenOldAndNew {
+		if k.NotDeployed {
+			description = " "
+		} else if k.DiffersBetweenOldAndNew {
 			description = " changed, but was not compared: it "
 		}
 		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))
 	}
+	return append(out, r.uncomparedPolicies()...)
+}
+
+// uncomparedPolicies returns a message for each changed policy whose effect the
+// diff does not show in full. With --for, other targets do not count.
+func (r *diffCommandRunner) uncomparedPolicies() (out []string) {
 	policy := func(kind, name, cause string, before, after proto.Message) {
 		description := "changed"
 		switch {
@@ -104,7 +109,7 @@ func (r *diffCommandRunner) describeInputMissingFromDiff(found []*changedDecisio
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
 	for i, set := range r.oldAndNewManifests {
 		for j := range set.Policies {
-			if p := &set.Policies[j]; !compared[p.Namespace+"/"+p.Name] {
+			if p := &set.Policies[j]; r.TargetName == "" && !r.comparedPolicies[p.Namespace+"/"+p.Name] {
 				policies[i][p.Namespace+"/"+p.Name] = p.Spec
 			}
 		}
@@ -118,7 +123,7 @@ func (r *diffCommandRunner) describeInputMissingFromDiff(found []*changedDecisio
 		sides       [2]map[string]proto.Message
 	}{
 		{"AuthorizationPolicy", "it is not enforced for any of the compared targets", policies},
-		{"RequestAuthentication", "token validation is outside the scope of diff", tokens},
+		{"RequestAuthentication", "diff does not check keys or the locations of tokens", tokens},
 	} {
 		names := maps.Clone(group.sides[0])
 		maps.Copy(names, group.sides[1])

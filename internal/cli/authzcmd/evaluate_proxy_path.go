@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
@@ -62,6 +63,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	if judge.URLPathNormalization, err = normalizationOptions(q.manifests, q.pathNormalization); err != nil {
 		return nil, nil, err
 	}
+	plan = plan.For(&q.Query)
 	proxies := map[*proxypath.Proxy]*proxyDecision{}
 	for i, w := range plan.Paths {
 		for j := range w.Proxies {
@@ -73,7 +75,11 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	judge.Authenticate = func(p *proxypath.Proxy, queryAtProxy *query.Query) (string, error) {
 		return proxies[p].authenticateRequest(queryAtProxy)
 	}
-	evaluation, err := judge.Evaluate(options, &q.Query)
+	request := q.Query
+	if q.token != "" {
+		request.Claims = map[string]any{} // marks the token until a proxy removes it
+	}
+	evaluation, err := judge.Evaluate(options, &request)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -100,8 +106,15 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 		}
 		all = append(all, o)
 	}
-	decision, _ := evaluation.OverallDecision()
-	return mergeDecisions(all, decision == proxypath.DependsOnProxyPath), all, nil
+	decision, _ := evaluation.PolicyDecision()
+	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
+	for _, w := range plan.Paths {
+		if w.Routing != "" {
+			out.Notes = appendUnique(out.Notes, []string{w.Routing})
+		}
+	}
+	out.addUnknowns(evaluation.DecidingUnknowns())
+	return out, all, nil
 }
 
 // describeURLRewritesAtGateways returns notes for the user about gateway routes
@@ -116,21 +129,28 @@ func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destinat
 		return nil, nil
 	}
 	var out []string
-	for _, r := range q.manifests.URLRewriteRoutesForService(destination) {
-		host, path, changed := r.Rewrite(&q.Query)
-		if !changed || len(r.Gateways) == 0 {
+	for _, v := range q.manifests.GatewayHosts(destination) {
+		rule := v.Select(&q.Query)
+		if rule == nil || !v.Serves(q.Host) || !slices.ContainsFunc(rule.Backends, func(b mesh.Backend) bool {
+			to, _ := q.manifests.ServiceForHost(b.Host, rule.Route.Namespace)
+			return to == destination
+		}) {
 			continue
 		}
 		rewrittenRun := *q
-		rewrittenRun.Host, rewrittenRun.Path = host, path
+		rewrittenRun.Query = rule.Apply(q.Query)
+		host, path := rewrittenRun.Host, rewrittenRun.Path
+		if host == q.Host && path == q.Path {
+			continue
+		}
 		gatewayResult, _, err := rewrittenRun.evaluateProxyPaths(c)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
+		out = appendUnique(out, []string{fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
 			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
-			strings.Join(r.Gateways, " or "), r.Name, r.SourceLocation, path, cmp.Or(host, "none"),
-			gatewayResult.Decision))
+			v.Gateway, rule.Route, rule.Route.Location, path, cmp.Or(host, "none"),
+			gatewayResult.Decision)})
 	}
 	return out, nil
 }
@@ -171,6 +191,11 @@ func (q *checkCmdState) newProxyDecision(
 // as this proxy sees it. If the proxy would reject the token, it returns the
 // reason.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
+	if queryAtProxy.Claims == nil {
+		a.requestAsSeenByProxy.token = ""
+	}
+	a.requestAsSeenByProxy.Query = *queryAtProxy
+	a.requestAsSeenByProxy.Claims = nil
 	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
 	if queryAtProxy.Claims = a.requestAsSeenByProxy.Claims; rejected {
 		return a.Reason, err
@@ -316,8 +341,13 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 		out.Notes = append(out.Notes,
 			"specify the port with --port, and pass only the PeerAuthentications that are applied")
 	case out.Decision == undeterminedDecisionLabel:
-		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
-			"plane mode with --pods ambient or --pods sidecar")
+		note := "add the Service, its Namespace and its pods to the input, or set the data plane mode with --pods " +
+			"ambient or --pods sidecar"
+		if strings.Contains(all[0].appliesWhenText, "the Gateway") &&
+			strings.Contains(all[0].appliesWhenText, "exist") {
+			note = "add the waypoint's Gateway to the input, or name it with --waypoint"
+		}
+		out.Notes = append(out.Notes, note)
 	case len(all) > 1:
 		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
 			"the decision is the same for all %d possible setups", len(all)))

@@ -219,7 +219,7 @@ func (out *checkResult) setRejected(status int, because string) {
 func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.JWTRuleSettings
 	// No proxy here sees HTTP or tokens.
-	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() {
+	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() || q.IsTCPConnection {
 		q.Claims = nil
 		return false, nil
 	}
@@ -227,7 +227,16 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 		rules = jwtsim.JWTRulesForTarget(q.manifests, q.authzContext.target)
 	}
 	if q.token == "" {
-		if q.token, err = jwtsim.ExtractToken(&q.Query, rules); err != nil {
+		var readers []jwtsim.JWTRuleSettings
+		q.token, readers, err = jwtsim.ExtractToken(&q.Query, rules)
+		if errors.Is(err, jwtsim.ErrSeveralTokens) {
+			return false, err
+		}
+		if readers != nil {
+			// Only the rules that read the token's location can accept it.
+			rules = jwtsim.Restrict(rules, readers)
+		}
+		if err != nil {
 			out.setRejected(401, err.Error()+"; the request is rejected before policies are evaluated")
 			return true, nil //nolint:nilerr // a rejection is a result, not an error
 		}
@@ -266,11 +275,6 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 	if status != 0 {
 		out.setRejected(status, cause+"; the request is rejected before policies are evaluated")
 		return true, nil
-	}
-	if rule, ok := jwtsim.RuleForIssuer(rules, claims["iss"]); ok && rule.CopiesClaimToHeader {
-		out.Notes = append(out.Notes,
-			rule.DisplayName+" copies claims to headers; if a policy uses those headers, pass "+
-				"them with --header")
 	}
 	q.Claims = claims
 	return false, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -27,9 +28,6 @@ type inputFlags struct {
 	// report those files themselves.
 	quiet       bool
 	overlayName string
-	// buildKustomizeOverlays makes each kustomize overlay that patches policies
-	// a separate variant.
-	buildKustomizeOverlays bool
 	// manifestCache is shared between the inputs of a command that reads more
 	// than one. It may be nil.
 	manifestCache *manifest.ParseCache
@@ -76,14 +74,37 @@ func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
 		return nil, err
 	}
 	if len(all) > 1 {
-		var names []string
-		for _, v := range all {
-			names = append(names, v.OverlayPath)
-		}
-		return nil, fmt.Errorf("several overlays or environments in the input define the same resources; choose "+
-			"one with --variant:\n  %s", strings.Join(names, "\n  "))
+		return nil, chooseVariantError(all)
 	}
 	return all[0].Set, nil
+}
+
+// chooseVariantError asks the user to choose among the variants of the input.
+func chooseVariantError(all []manifest.OverlayManifests) error {
+	var names []string
+	for _, v := range all {
+		names = append(names, v.OverlayPath)
+	}
+	return fmt.Errorf("several overlays or environments in the input define the same resources; choose one with "+
+		"--variant:\n  %s", strings.Join(names, "\n  "))
+}
+
+// inVariant names the variant all[i] in err, if there are several.
+func inVariant(all []manifest.OverlayManifests, i int, err error) error {
+	if len(all) == 1 {
+		return err
+	}
+	return fmt.Errorf("with %s: %w\n%w", all[i].OverlayPath, err, chooseVariantError(all))
+}
+
+// preferVariants returns the variants for which has is true, or all if there is
+// none.
+func preferVariants(all []manifest.OverlayManifests, has func(*manifest.Set) bool) []manifest.OverlayManifests {
+	some := slices.DeleteFunc(slices.Clone(all), func(v manifest.OverlayManifests) bool { return !has(v.Set) })
+	if len(some) == 0 {
+		return all
+	}
+	return some
 }
 
 // loadManifestsPerOverlay reads the manifest files and returns one set of
@@ -93,29 +114,34 @@ func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.Ov
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
+	builds := map[string]func() ([]byte, error){}
 	all, err := manifest.LoadPerOverlay(in.files, manifest.Options{
 		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
 		SkipUnreadableInput: true,
-		BuildOverlays:       in.buildKustomizeOverlays,
 		BuildKustomization: func(dir string) ([]byte, error) {
-			b, err := kustomize.Build(dir)
-			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", dir, err)
+			// Each variant reads the input again.
+			if builds[dir] == nil {
+				b, err := kustomize.Build(dir)
+				if err != nil && (in.verbose || slices.ContainsFunc(in.files,
+					func(f string) bool { return filepath.Clean(f) == filepath.Clean(dir) })) {
+					fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", dir, err)
+				}
+				builds[dir] = func() ([]byte, error) { return b, err }
 			}
-			return b, err
+			return builds[dir]()
 		},
 	}, in.overlayName)
 	if err != nil {
 		return nil, in.annotateLoadError(err)
 	}
-	in.printInputWarnings(cmd, all[0].Set, all[1:])
+	in.printInputWarnings(cmd, all[0].Set)
 	return all, nil
 }
 
 // printInputWarnings writes notes and warnings to standard error about the
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
-func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.OverlayManifests) {
+func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set) {
 	in.excludePatternsThatMatched = append(in.excludePatternsThatMatched, set.ExcludePatternsThatMatchedFiles...)
 	if set.NonManifestInputCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
@@ -125,11 +151,7 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 		in.warnSkippedFiles(cmd, set.SkippedInputs)
 	}
 	in.warnDuplicateResources(cmd, set)
-	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
-		return slices.ContainsFunc(others, func(v manifest.OverlayManifests) bool {
-			return v.OverlayPath == dir && v.IsKustomizeBuildOutput
-		})
-	})
+	unbuilt := set.UnbuiltKustomizations
 	for i, dir := range unbuilt {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more directories were read without their kustomizations (use "+

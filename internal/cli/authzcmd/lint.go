@@ -44,7 +44,7 @@ is invalid or has policies that could not be read.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.addFileArgs(args)
-			r.buildKustomizeOverlays, r.quiet = true, true
+			r.quiet = true
 			// Hooks and CI jobs run lint alongside other tools. This limit
 			// keeps the process below 500 MB, including non-heap memory.
 			reduceGCFrequency(390 << 20)

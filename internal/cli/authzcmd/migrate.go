@@ -9,11 +9,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/migrate"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
@@ -47,11 +51,7 @@ error.`,
 				return fmt.Errorf("the output directory %s is part of the input; delete the directory or choose "+
 					"another with --output-dir", directory)
 			}
-			plan, err := planMigration(cmd, &in, waypoint)
-			if err != nil {
-				return err
-			}
-			differences, err := plan.FindChangedAuthzDecisions()
+			plan, differences, err := planVariants(cmd, &in, waypoint)
 			if err != nil {
 				return err
 			}
@@ -96,12 +96,36 @@ func isUnderAnyRoot(path string, roots []string) bool {
 	return false
 }
 
-func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.SidecarToWaypointPlan, error) {
-	set, err := in.loadManifestsAndCheckExcludes(cmd)
-	if err != nil {
-		return nil, err
+// planVariants plans the migration for each overlay that has the namespace. It
+// returns an error if their results differ.
+func planVariants(
+	cmd *cobra.Command, in *inputFlags, waypoint string,
+) (plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, err error) {
+	all, err := in.loadManifestsPerOverlay(cmd)
+	if err = cmp.Or(err, in.checkExcludesMatched()); err != nil {
+		return nil, nil, err
 	}
-	if err := checkNoRelevantFilesSkipped(set); err != nil {
+	all = preferVariants(all, func(s *manifest.Set) bool { return s.NamespaceHasObjectOfKind("Service", in.namespace) })
+	for i, v := range all {
+		p, err := planMigration(v.Set, in, waypoint)
+		if err != nil {
+			return nil, nil, inVariant(all, i, err)
+		}
+		d, err := p.FindChangedAuthzDecisions()
+		if err != nil {
+			return nil, nil, inVariant(all, i, err)
+		}
+		if i > 0 && (!reflect.DeepEqual(p.Steps, plan.Steps) || len(p.Limitations) != len(plan.Limitations) ||
+			fmt.Sprint(d) != fmt.Sprint(differences)) {
+			return nil, nil, chooseVariantError(all)
+		}
+		plan, differences = p, d
+	}
+	return plan, differences, nil
+}
+
+func planMigration(set *manifest.Set, in *inputFlags, waypoint string) (*migrate.SidecarToWaypointPlan, error) {
+	if err := checkNoRelevantFilesSkipped(set, in.namespace); err != nil {
 		return nil, err
 	}
 	if !set.NamespaceHasObjectOfKind("Service", in.namespace) {
@@ -118,20 +142,23 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 	return migrate.New(set, in.namespace, waypoint)
 }
 
-// checkNoRelevantFilesSkipped returns an error if some manifests could not be
-// fully loaded and might contain a policy or a Service. Examples are unrendered
-// templates, invalid resources and unbuilt kustomizations. It would be unsafe
-// to plan a migration from incomplete manifests.
-func checkNoRelevantFilesSkipped(set *manifest.Set) error {
-	switch {
-	case listUnevaluatedManifestFiles(set).anyMayAffectResult():
-		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead",
-			listUnevaluatedManifestFiles(set).joinRelevantFileNames())
-	case len(set.InvalidObjects) > 0:
-		return fmt.Errorf("an invalid resource was skipped: %w", set.InvalidObjects[0])
-	case len(set.UnbuiltKustomizations) > 0:
-		return fmt.Errorf("%s was read without its kustomization; pass the output of kubectl kustomize instead",
-			set.UnbuiltKustomizations[0])
+// checkNoRelevantFilesSkipped returns an error if input that could not be read
+// might hold a policy, a Service or a workload of the given namespaces.
+func checkNoRelevantFilesSkipped(set *manifest.Set, namespaces ...string) error {
+	skipped := listUnevaluatedManifestFiles(set)
+	for i := range skipped {
+		skipped[i].MayAffectResult = slices.ContainsFunc(namespaces, func(namespace string) bool {
+			return set.SkippedManifestMayAffectNamespace(&skipped[i].SkippedManifest, namespace)
+		})
+	}
+	if skipped.anyMayAffectResult() {
+		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead, or leave "+
+			"the input out with --exclude", skipped.joinRelevantFileNames())
+	}
+	for _, namespace := range namespaces {
+		if err := set.InvalidObjectIn(namespace); err != nil {
+			return fmt.Errorf("an invalid resource was skipped: %w", err)
+		}
 	}
 	return nil
 }
@@ -166,61 +193,100 @@ type migrationStep struct {
 	Commands    []string `json:"commands"`
 }
 
-// migrationSteps returns the steps that carry out a migration from sidecars to
-// a waypoint. They are ordered so that a request that the sidecars deny is
-// never allowed during the migration.
+// migrationSteps returns the commands for the steps of plan.
 func migrationSteps(plan *migrate.SidecarToWaypointPlan, directory string) (steps []migrationStep) {
-	kubectl := func(args ...string) string {
-		for i, arg := range args {
-			args[i] = query.ShellQuote(arg)
-		}
-		return "kubectl " + strings.Join(args, " ")
-	}
+	namespace := plan.Namespace
 	add := func(description string, commands ...string) {
 		steps = append(steps, migrationStep{description, commands})
 	}
-	namespace := plan.Namespace
-	for _, f := range plan.Files {
-		apply := kubectl("apply", "-f", filepath.ToSlash(filepath.Join(directory, f.Name)))
-		switch f.Kind {
-		case migrate.WaypointFile:
-			add("Create the waypoint and the policies that it will enforce.", apply,
-				kubectl("wait", "-n", namespace, "--for=condition=Programmed", "gateway/"+plan.Waypoint),
-				kubectl("rollout", "status", "-n", namespace, "deployment/"+plan.Waypoint))
-		case migrate.ZtunnelFile:
-			add("Allow the waypoint ("+plan.WaypointIdentity+") to connect to the pods.", apply)
-		case migrate.DenyDirectAccessFile:
-			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have "+
-				"sidecars, so run the next steps immediately.", apply)
+	for i, step := range plan.Steps {
+		switch step.Action {
+		case migrate.Apply:
+			steps = append(steps, applyStep(plan, step.File, directory))
+		case migrate.UseWaypoint:
+			args := append([]string{"label", "-n", namespace, "--overwrite", "service"}, plan.Services...)
+			add("Send the Services' traffic through the waypoint, including that of ingress gateways.",
+				kubectl(append(args, mesh.LabelUseWaypoint+"="+plan.Waypoint, mesh.LabelIngressUseWaypoint+"=true")...))
+		case migrate.OptOut:
+			var commands []string
+			for _, o := range step.Objects {
+				commands = append(commands, optOutCommand(o))
+			}
+			add("Keep the pods that have no sidecar out of the mesh, with the label istio.io/dataplane-mode: none.",
+				commands...)
+		case migrate.Restart:
+			add("Move the pods to ambient mode. Also remove any sidecar.istio.io/inject or istio.io/rev label from "+
+				"their templates.",
+				kubectl("label", "--overwrite", "namespace", namespace, "istio.io/dataplane-mode=ambient",
+					"istio-injection-", "istio.io/rev-"),
+				kubectl("rollout", "restart", "-n", namespace, "deployment,statefulset,daemonset"))
+		case migrate.Delete:
+			args := []string{"delete", "-n", namespace}
+			for _, o := range step.Objects {
+				args = append(args, strings.ToLower(o.Kind)+".security.istio.io/"+o.Name)
+			}
+			description := "Delete the old DENY and CUSTOM policies, which the new ones replace."
+			if i == len(plan.Steps)-1 {
+				description = "When no pod has a sidecar any more, delete the old resources."
+			}
+			add(description, kubectl(args...))
 		}
-	}
-	if len(plan.Services) > 0 {
-		args := append([]string{"label", "-n", namespace, "--overwrite", "service"}, plan.Services...)
-		add("Send the Services' traffic through the waypoint.",
-			kubectl(append(args, "istio.io/use-waypoint="+plan.Waypoint)...))
-	}
-	add("Move the pods to ambient mode. Also remove any sidecar.istio.io/inject or istio.io/rev label from "+
-		"their templates.",
-		kubectl("label", "--overwrite", "namespace", namespace, "istio.io/dataplane-mode=ambient", "istio-injection-",
-			"istio.io/rev-"),
-		kubectl("rollout", "restart", "-n", namespace, "deployment,statefulset,daemonset"))
-	if len(plan.ReplacedResources) > 0 {
-		args := []string{"delete", "-n", namespace}
-		for _, o := range plan.ReplacedResources {
-			args = append(args, strings.ToLower(o.Kind)+".security.istio.io/"+o.Name)
-		}
-		add("When no pod has a sidecar any more, delete the old resources.", kubectl(args...))
 	}
 	return steps
+}
+
+func kubectl(args ...string) string {
+	for i, arg := range args {
+		args[i] = query.ShellQuote(arg)
+	}
+	return "kubectl " + strings.Join(args, " ")
+}
+
+func applyStep(plan *migrate.SidecarToWaypointPlan, f migrate.StepManifestFile, directory string) migrationStep {
+	step := migrationStep{Commands: []string{kubectl("apply", "-f",
+		filepath.ToSlash(filepath.Join(directory, f.Name)))}}
+	switch {
+	case f.Kind == migrate.WaypointFile:
+		step.Description = "Create the waypoint and the policies that it will enforce."
+		step.Commands = append(step.Commands,
+			kubectl("wait", "-n", plan.Namespace, "--for=condition=Programmed", "gateway/"+plan.Waypoint),
+			kubectl("rollout", "status", "-n", plan.Namespace, "deployment/"+plan.Waypoint))
+	case f.Kind == migrate.DenyDirectAccessFile:
+		step.Description = "Deny direct connections that could bypass an HTTP rule. This also denies callers that " +
+			"still have sidecars, so run the next steps immediately."
+	case len(plan.Services) > 0:
+		step.Description = "Allow the waypoint (" + plan.WaypointIdentity + ") to connect to the pods."
+	default:
+		step.Description = "Create the policies that ztunnel will enforce."
+	}
+	return step
+}
+
+// optOutCommand returns the command that keeps the pods of a workload out of
+// ambient mode.
+func optOutCommand(o istio.Object) string {
+	patch := `{"spec":{"template":{"metadata":{"labels":{"istio.io/dataplane-mode":"none"}}}}}`
+	switch o.Kind {
+	case "Pod":
+		return kubectl("label", "-n", o.Namespace, "pod", o.Name, "istio.io/dataplane-mode=none")
+	case "Job": // Its template is immutable.
+		return kubectl("label", "-n", o.Namespace, "pod", "-l", "job-name="+o.Name, "istio.io/dataplane-mode=none")
+	case "CronJob":
+		patch = `{"spec":{"jobTemplate":` + patch + `}}`
+	}
+	return kubectl("patch", "-n", o.Namespace, strings.ToLower(o.Kind), o.Name, "-p", patch)
 }
 
 func writeMigration(
 	w io.Writer, plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, steps []migrationStep,
 ) {
-	if len(differences) == 0 {
-		fmt.Fprintln(w, "No decision changes.")
-	} else {
+	switch {
+	case len(differences) > 0:
 		fmt.Fprintln(w, "Decisions that change:")
+	case len(plan.Limitations) > 0:
+		fmt.Fprintln(w, "No changed decision was found, but the following can change decisions.")
+	default:
+		fmt.Fprintln(w, "No decision changes.")
 	}
 	for _, d := range differences {
 		kind := "HTTP"
@@ -229,6 +295,9 @@ func writeMigration(
 		}
 		if strings.HasPrefix(d.DestinationName, "Workload/") || strings.HasPrefix(d.DestinationName, "Pod/") {
 			kind += " to the pods' own addresses"
+		}
+		if d.AfterStep > 0 {
+			kind += fmt.Sprintf(", temporarily after step %d", d.AfterStep)
 		}
 		fmt.Fprintf(w, "  %s (%s)\n", d.DestinationName, kind)
 		for _, change := range d.Changes {

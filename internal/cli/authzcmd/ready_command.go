@@ -133,7 +133,15 @@ func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.R
 	if err != nil {
 		return nil, err
 	}
-	if err := checkNoRelevantFilesSkipped(set); err != nil {
+	namespaces := []string{set.RootNamespace()}
+	for i := range set.Policies {
+		namespaces = append(namespaces, set.Policies[i].Namespace)
+	}
+	for _, o := range set.Targets() {
+		namespaces = append(namespaces, o.Namespace)
+	}
+	slices.Sort(namespaces)
+	if err := checkNoRelevantFilesSkipped(set, slices.Compact(namespaces)...); err != nil {
 		return nil, err
 	}
 	if len(set.Policies) == 0 {

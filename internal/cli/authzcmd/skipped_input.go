@@ -141,15 +141,35 @@ func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target 
 				set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
 		})
 	}
-	if !r.SkippedManifestFiles.anyMayAffectResult() || r.Decision == undeterminedDecisionLabel {
+	if r.SkippedManifestFiles.anyMayAffectResult() {
+		r.markUncertain("the skipped input changes nothing", "the decision depends on input that could not be read")
+	}
+}
+
+// addUnknowns changes the decision in r to DEPENDS if there are any unknowns.
+func (r *checkResult) addUnknowns(all []*manifest.Unknown) {
+	var names []string
+	for _, u := range all {
+		names = append(names, u.Kind+" "+u.Namespace+"/"+u.Name)
+		r.Unknowns = append(r.Unknowns, unknownObject{names[len(names)-1], u.File, u.Line, u.Reason})
+	}
+	if names != nil {
+		r.markUncertain("the request is not affected", "the decision depends on "+strings.Join(names, " and "))
+	}
+}
+
+// markUncertain changes a definite decision to DEPENDS for the given reason, and
+// keeps it as the possibility for condition.
+func (r *checkResult) markUncertain(condition, reason string) {
+	if r.Decision == undeterminedDecisionLabel {
 		return
 	}
 	r.PossibleDecisions = []conditionalDecision{{
-		AppliesWhen: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
+		AppliesWhen: condition, Decision: r.Decision, Reason: r.Reason,
 		DecidingPolicy: r.DecidingPolicy, AllowRuleClosestToMatching: r.ClosestAllowRule,
 		ProxyThatDecided: r.DecidingProxy,
 	}}
-	r.Decision, r.Reason = undeterminedDecisionLabel, "the decision depends on input that could not be read"
+	r.Decision, r.Reason = undeterminedDecisionLabel, reason
 	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
 		nil, nil, nil, nil
 }

@@ -176,7 +176,7 @@ func TestDiffReportsSkippedFiles(t *testing.T) {
 			"no longer listed",
 			sides(mergeFiles(read, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))),
 				listing("read.yaml, d.yaml"), listing("read.yaml")),
-			"diff a b", exitError, "d.yaml changed",
+			"diff a b", exitDenied, "shop/d was removed",
 		},
 	})
 }

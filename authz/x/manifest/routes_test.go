@@ -65,9 +65,10 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 			virtual + "match: [{uri: {prefix: /v1/admin}}]}, {route: [{destination: {host: b}}], rewrite: " +
 				"{uri: /w/}}]}", "/v1/a", "/w/v1/a",
 		},
+		// An empty replacement removes the prefix, and "+" is not a space.
 		{
-			virtual + "match: [{sourceLabels: {a: b}}]}, {route: [{destination: {host: b}}], rewrite: {uri: /w/}}]}",
-			"/a", "/w/a",
+			route + "matches: [{path: {value: /v1}, queryParams: [{name: v, value: a+b}]}], filters: [{type: " +
+				"URLRewrite, urlRewrite: {path: {replacePrefixMatch: ''}}}]}]}", "/v1/a?v=a+b", "/a?v=a+b",
 		},
 		{
 			route + "filters: [{type: URLRewrite, urlRewrite: {path: {replaceFullPath: /all}}}]}, {matches: " +
@@ -83,11 +84,9 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := c.path
-		for _, r := range set.URLRewriteRoutesForService(istio.Object{Kind: "Service", Namespace: "a", Name: "b"}) {
-			_, got, _ = r.Rewrite(&query.Query{
-				Method: "GET", Host: "api.example.com", Path: c.path,
-				Headers: []query.Header{{Name: "X-Team", Value: "a"}},
-			})
+		q := query.Query{Host: "api.example.com", Path: c.path, Headers: []query.Header{{Name: "X-Team", Value: "a"}}}
+		for _, v := range set.GatewayHosts(istio.Object{Kind: "Service", Namespace: "a", Name: "b"}) {
+			got = v.Select(&q).Apply(q).Path
 		}
 		if got != c.want {
 			t.Errorf("%s: %s becomes %s, want %s", c.manifest, c.path, got, c.want)

@@ -1,0 +1,161 @@
+package manifest
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
+
+// A PodTemplate holds the details of a workload that [istio.Workload] lacks.
+type PodTemplate struct {
+	Kind        string // such as Deployment
+	Annotations map[string]string
+	// HasProxy is true if the pod has an istio-proxy container, and HostNetwork
+	// if it shares the node's network.
+	HasProxy, HostNetwork bool
+}
+
+// PodTemplate returns the details of w, or the zero value if it is not in the
+// input.
+func (s *Set) PodTemplate(w *istio.Workload) PodTemplate {
+	return s.podTemplates[workloadObject(w.Namespace, w.Name)]
+}
+
+// Mode returns the data plane mode of a pod with the labels own in a Namespace
+// with the labels inherited. A sidecar takes precedence over ambient mode,
+// because ztunnel ignores pods that have one.
+func (t PodTemplate) Mode(own, inherited map[string]string) istio.Mode {
+	switch {
+	case t.HasProxy:
+		return istio.HasSidecar
+	case t.HostNetwork:
+		return istio.NotInMesh
+	case mesh.Injects(own, t.Annotations, inherited):
+		return istio.HasSidecar
+	case mesh.IsAmbient(own, inherited):
+		return istio.Ambient
+	}
+	return istio.NotInMesh
+}
+
+// EnrollmentLabels returns the Namespace labels that select mode.
+func EnrollmentLabels(mode istio.Mode) map[string]string {
+	if mode == istio.HasSidecar {
+		return labels{mesh.LabelInjection: "enabled"}
+	}
+	return labels{mesh.LabelDataplaneMode: "ambient"}
+}
+
+// MayBeLabeled reports whether the Namespace is probably enrolled in the mesh
+// with kubectl. That is the case if it has policies, but neither its manifest
+// nor those of its pods show any enrollment.
+func (s *Set) MayBeLabeled(namespace string) bool {
+	return s.parsedMeshResources.unlabeledNamespaces[namespace]
+}
+
+// findUnlabeledNamespaces narrows down the Namespaces without mesh labels to
+// those for which [Set.MayBeLabeled] is true.
+func (r *manifestReader) findUnlabeledNamespaces() {
+	s := &r.loadedManifests
+	hasPolicies := map[string]bool{}
+	for i := range s.Policies {
+		hasPolicies[s.Policies[i].Namespace] = true
+	}
+	for i := range s.Authentications {
+		hasPolicies[s.Authentications[i].Namespace] = true
+	}
+	for i := range s.Mesh.Workloads {
+		if w := &s.Mesh.Workloads[i]; w.Mode != istio.NotInMesh && !w.Gateway {
+			delete(hasPolicies, w.Namespace)
+		}
+	}
+	maps.DeleteFunc(s.parsedMeshResources.unlabeledNamespaces, func(name string, _ bool) bool {
+		return !hasPolicies[name] || name == s.RootNamespace() || !s.parsedMeshResources.hasNamespace(name)
+	})
+}
+
+// allowedRoutes returns the namespaces that may use a Gateway as a waypoint,
+// given its spec.
+func allowedRoutes(spec *documentNode) (allowed mesh.AllowedRoutes) {
+	for _, l := range spec.memberValue("listeners").elements() {
+		n := l.memberValue("allowedRoutes").memberValue("namespaces")
+		if l.stringField("protocol") == "HBONE" && n != nil {
+			_ = json.Unmarshal(n.toJSON(), &allowed) // the API server rejects an invalid value
+			break
+		}
+	}
+	return allowed
+}
+
+// waypointRejects reports whether the Gateway waypoint is in the input and does
+// not accept the Services and pods of namespace.
+func (m *parsedMeshResources) waypointRejects(waypoint *istio.Object, namespace string) bool {
+	if waypoint == nil {
+		return false
+	}
+	allowed, known := m.allowedRoutes[istio.Object{Namespace: waypoint.Namespace, Name: waypoint.Name}]
+	return known && (allowed.From != "Selector" || m.hasNamespace(namespace)) &&
+		!allowed.Allows(waypoint.Namespace, namespace, m.namespaceLabels[namespace])
+}
+
+// RejectingWaypoint returns the waypoint that the labels of service select but
+// whose allowedRoutes do not include its namespace, or nil if there is none.
+func (s *Set) RejectingWaypoint(service istio.Object) *istio.Object {
+	return s.parsedMeshResources.rejectingWaypoints[service]
+}
+
+// LacksGateway reports whether a Gateway that is not in the input is known not
+// to exist.
+func (s *Set) LacksGateway(g istio.Object) bool {
+	return !s.Mesh.Partial && s.HasNamespace(g.Namespace) || slices.ContainsFunc(s.AbsentGateways,
+		func(o istio.Gateway) bool { return o.Namespace == g.Namespace && o.Name == g.Name })
+}
+
+// A NetworkPolicy holds the part of a Kubernetes NetworkPolicy that matters for
+// ambient mode. It has no part in authorization decisions.
+type NetworkPolicy struct {
+	Namespace, Name string
+	Selector        mesh.LabelSelector
+	// BlocksHBONE is true if a rule lists ports, and no rule of the same
+	// direction admits port 15008.
+	BlocksHBONE bool
+	// NamesClients is true if an ingress rule admits pods by their labels.
+	NamesClients bool
+}
+
+func (r *manifestReader) readNetworkPolicy(n *documentNode) {
+	spec := n.memberValue("spec")
+	p := NetworkPolicy{Namespace: r.namespaceOf(n), Name: n.memberValue("metadata").stringField("name")}
+	if selector := spec.memberValue("podSelector"); selector != nil {
+		_ = json.Unmarshal(selector.toJSON(), &p.Selector) // an invalid selector matches more pods
+	}
+	number := func(n *documentNode, field string) int {
+		if n = n.memberValue(field); n == nil {
+			return 0
+		}
+		v, _ := strconv.Atoi(n.scalarText) // a named port is never HBONE
+		return v
+	}
+	const hbone = 15008
+	admitsHBONE := func(rule *documentNode) bool {
+		ports := rule.memberValue("ports").elements()
+		return len(ports) == 0 || slices.ContainsFunc(ports, func(p *documentNode) bool {
+			first := number(p, "port")
+			return p.memberValue("port") == nil || first <= hbone && hbone <= max(first, number(p, "endPort"))
+		})
+	}
+	for _, direction := range []string{"ingress", "egress"} {
+		rules := spec.memberValue(direction).elements()
+		p.BlocksHBONE = p.BlocksHBONE || len(rules) > 0 && !slices.ContainsFunc(rules, admitsHBONE)
+	}
+	for _, rule := range spec.memberValue("ingress").elements() {
+		for _, from := range rule.memberValue("from").elements() {
+			p.NamesClients = p.NamesClients || from.memberValue("podSelector").memberValue("matchLabels") != nil
+		}
+	}
+	r.loadedManifests.NetworkPolicies = append(r.loadedManifests.NetworkPolicies, p)
+}

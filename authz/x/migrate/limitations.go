@@ -1,0 +1,97 @@
+package migrate
+
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
+
+// checkSidecars lists what the namespace's pods lose with their sidecars, other
+// than policies.
+func (p *migrationPlanner) checkSidecars() {
+	set := p.originalMesh
+	pods := set.Workloads(p.Namespace)
+	for _, s := range p.services {
+		if s.hasNoWorkloadManifest {
+			pods = append(pods, s.workloads...)
+		}
+	}
+	for _, w := range pods {
+		if w.Gateway || w.Mode != istio.HasSidecar {
+			continue
+		}
+		t := &manifest.Target{
+			Object: istio.Object{Namespace: p.Namespace},
+			Target: istio.Target{RootNamespace: set.RootNamespace(), Workload: w},
+		}
+		for _, scope := range []manifest.Scope{manifest.BeforePolicies, manifest.AfterPolicies, manifest.AtClient} {
+			for _, u := range set.UnknownsAt(scope, t, istio.BySidecar) {
+				p.addLimitation("%s applies to sidecars and is not converted, so it has no effect after the migration",
+					u)
+			}
+		}
+		switch modeAfterRestart(set, w) {
+		case istio.NotInMesh:
+			p.addLimitation("workload %s has the label %s: %s, so no proxy protects its pods once the sidecar is gone; "+
+				"remove the label", w.Name, mesh.LabelDataplaneMode, w.Labels[mesh.LabelDataplaneMode])
+		case istio.HasSidecar:
+			p.addLimitation("workload %s has an istio-proxy container, which a restart does not remove", w.Name)
+		default:
+		}
+		p.checkNetworkPolicies(w)
+	}
+}
+
+func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
+	behindWaypoint := slices.ContainsFunc(p.services, func(s *serviceWithWorkloads) bool {
+		return s.usesWaypoint && slices.Contains(s.workloads, w)
+	})
+	for _, n := range p.originalMesh.NetworkPolicies {
+		switch {
+		case n.Namespace != p.Namespace || !n.Selector.Selects(w.Labels):
+		case n.BlocksHBONE:
+			p.addLimitation("NetworkPolicy %s/%s does not allow port 15008, which carries all mesh traffic in ambient "+
+				"mode; add that port", n.Namespace, n.Name)
+		case n.NamesClients && behindWaypoint:
+			p.addLimitation("NetworkPolicy %s/%s admits clients by their labels, but requests will come from the "+
+				"waypoint's pods, on port 15008; admit those too", n.Namespace, n.Name)
+		}
+	}
+}
+
+// checkRoutes lists the routes that change what the policies of s see. A sidecar
+// authorizes a request after routing, but a waypoint does so before.
+func (p *migrationPlanner) checkRoutes(s *serviceWithWorkloads, sources []sidecarPolicyResource) {
+	set := p.originalMesh
+	for _, r := range set.MeshRoutes(s.Object) {
+		if !s.usesWaypoint || r.Namespace != p.Namespace {
+			p.addLimitation("%s (%s) will not apply to clients in ambient mode, because no waypoint in its namespace "+
+				"serves %s %s", r, r.Location, s.Kind, s.Name)
+			continue
+		}
+		for _, rule := range r.Rules {
+			hosts := slices.Clone(rule.Mirrors)
+			for _, to := range rule.Backends {
+				hosts = append(hosts, to.Host)
+			}
+			for _, host := range hosts {
+				if to, inMesh := set.ServiceForHost(host, r.Namespace); inMesh && to != s.Object {
+					p.addLimitation("%s (%s) sends requests for Service %s to %s. The waypoint applies only the policies "+
+						"of %[3]s to them, and the pods of %[4]s see the waypoint as the client", r, r.Location,
+						s.Name, to.Name)
+				}
+			}
+			if rule.ChangesRequest() && s.hasHTTPRules(sources) {
+				p.addLimitation("%s (%s) rewrites requests for Service %s. A sidecar's policies see the rewritten "+
+					"request, but a waypoint's see the original", r, r.Location, s.Name)
+			}
+		}
+	}
+	for _, scope := range []manifest.Scope{manifest.AtService, manifest.AtRouter} {
+		for _, u := range set.UnknownsFor(scope, s.Object) {
+			p.addLimitation("%s was not compared: %s", u, u.Reason)
+		}
+	}
+}

@@ -1,0 +1,308 @@
+package policydiff
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// Package witness generates requests from policies alone. This file varies them
+// in everything else that can change a decision: the port, the token, the route
+// and the kind of client.
+
+// GroupClients returns the identities of the workloads and gateways in both
+// sets, for [Options.Clients]. podMode is the option DefaultPodMode.
+func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
+	key := func(identity string) [2]string {
+		return [2]string{proxypath.ClientKey(before, identity, podMode), proxypath.ClientKey(after, identity, podMode)}
+	}
+	groups := [][]string{nil}
+	index := map[[2]string]int{key(""): 0}
+	for _, identity := range proxypath.ClientIdentities(before, after) {
+		k := key(identity)
+		if _, ok := index[k]; !ok {
+			index[k] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[index[k]] = append(groups[index[k]], identity)
+	}
+	// Any generated identity stands for clients that behave like an unknown one.
+	if len(groups) == 1 {
+		return nil
+	}
+	return groups
+}
+
+// Destinations returns every Service, ServiceEntry and workload in set.
+func Destinations(set *manifest.Set) []istio.Object {
+	var out []istio.Object
+	for i := range set.Mesh.Services {
+		out = append(out, set.Mesh.Services[i].Object)
+	}
+	for i := range set.Mesh.Workloads {
+		w := &set.Mesh.Workloads[i]
+		out = append(out, istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
+	}
+	return out
+}
+
+// Traffic is one protocol that a destination receives.
+type Traffic struct {
+	TCP bool
+	// Undeclared is true for TCP to a port that is not declared as TCP. Its
+	// changes usually repeat those of HTTP.
+	Undeclared bool
+	// Options has the ports.
+	Options
+}
+
+// TrafficTo returns the protocols and ports on which destination may receive
+// traffic in either set.
+func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic {
+	http, tcp, sniffed := Traffic{}, Traffic{TCP: true}, Traffic{TCP: true, Undeclared: true}
+	add := func(list *[]uint16, port uint16) {
+		if port != 0 && !slices.Contains(*list, port) {
+			*list = append(*list, port)
+		}
+	}
+	for _, set := range []*manifest.Set{before, after} {
+		for _, p := range set.Ports(destination) {
+			if !p.HTTP {
+				add(&tcp.Ports, p.Number)
+				continue
+			}
+			add(&http.Ports, p.Number)
+			if set.IsSniffed(destination, p.Number) {
+				add(&sniffed.Ports, p.Number)
+			}
+		}
+		for _, w := range set.Workloads(destination.Namespace) {
+			if destination.Kind == "Workload" && w.Name == destination.Name {
+				for _, port := range set.NamedPorts(w) {
+					add(&http.ExtraPorts, port)
+				}
+			}
+		}
+	}
+	if http.Ports == nil && tcp.Ports == nil {
+		sniffed.ExtraPorts = http.ExtraPorts
+		return []Traffic{http, sniffed}
+	}
+	all := slices.DeleteFunc([]Traffic{http, tcp, sniffed}, func(t Traffic) bool { return t.Ports == nil })
+	for i := range all {
+		if len(all[i].Ports) == 1 {
+			all[i].DefaultRequest.Port = all[i].Ports[0]
+		}
+	}
+	return all
+}
+
+// maxSeeds limits the number of requests that each step varies. The requests
+// that exercise individual rules come first, so the limit does not drop them.
+const maxSeeds = 5000
+
+// A requestSet collects the requests of a comparison.
+type requestSet struct {
+	all       []query.Query
+	seen      map[string]bool
+	limit     int
+	truncated bool
+
+	constants []string // of the policies
+	rules     []*mesh.Rule
+	matches   map[string]string // see matchedConstants
+}
+
+func newRequestSet(policies []istio.Policy, rules []*mesh.Rule, limit int) *requestSet {
+	constants := map[string]bool{}
+	for _, p := range policies {
+		for _, rule := range p.Spec.GetRules() {
+			// The callback returns no error.
+			_ = protorange.Range(rule.ProtoReflect(), func(v protopath.Values) error {
+				if text, ok := v.Index(-1).Value.Interface().(string); ok {
+					constants[text] = true
+				}
+				return nil
+			})
+		}
+	}
+	return &requestSet{
+		seen: map[string]bool{}, limit: limit, constants: slices.Sorted(maps.Keys(constants)), rules: rules,
+		matches: map[string]string{},
+	}
+}
+
+// matchedConstants returns a string that is equal for values that the policies'
+// constants do not tell apart.
+func (s *requestSet) matchedConstants(value string) string {
+	key, ok := s.matches[value]
+	if ok {
+		return key
+	}
+	for i, c := range s.constants {
+		start, _, isTemplate := strings.Cut(c, "{")
+		switch prefix, isPrefix := strings.CutSuffix(c, "*"); {
+		case isTemplate && strings.HasPrefix(value, start):
+			key += value
+		case value != "" && (c == value || isPrefix && strings.HasPrefix(value, prefix) ||
+			strings.HasPrefix(c, "*") && strings.HasSuffix(value, c[1:])):
+			key += fmt.Sprint(i, ",")
+		}
+	}
+	s.matches[value] = key
+	return key
+}
+
+func (s *requestSet) identityKey(identity string) string {
+	identity = strings.TrimPrefix(identity, "spiffe://")
+	key := s.matchedConstants(identity)
+	if parts := strings.Split(identity, "/"); len(parts) == 5 {
+		for _, part := range []string{parts[0], parts[2], parts[4], parts[2] + "/" + parts[4]} {
+			key += ";" + s.matchedConstants(part)
+		}
+	}
+	return key
+}
+
+// seeds returns one request for each combination of constants and routes that
+// the requests match, optionally regardless of their clients.
+func (s *requestSet) seeds(withClient bool) []query.Query {
+	var out []query.Query
+	seen := map[string]bool{}
+	for i := 0; i < len(s.all) && len(out) < maxSeeds; i++ {
+		q := s.all[i]
+		if !withClient {
+			q.ClientIdentity = ""
+		}
+		attributes := func(q *query.Query) string {
+			path, _, _ := strings.Cut(q.Path, "?")
+			key := s.matchedConstants(path) + ";" + s.matchedConstants(q.Host) + ";"
+			for _, h := range q.Headers {
+				key += h.Name + s.matchedConstants(h.Value)
+			}
+			return key
+		}
+		key := fmt.Sprint(s.identityKey(q.ClientIdentity), ";", s.matchedConstants(q.Method), ";", attributes(&q),
+			q.Port, q.Claims, q.SourceIP, q.RemoteIP, q.DestinationIP, q.ServerName, q.Metadata)
+		for j, r := range s.rules {
+			if !q.IsTCPConnection && r.Matches(&q) {
+				routed := r.Apply(q)
+				key += fmt.Sprint(" ", j, attributes(&routed))
+			}
+		}
+		if !seen[key] {
+			seen[key] = true
+			out = append(out, q)
+		}
+	}
+	return out
+}
+
+func (s *requestSet) add(q query.Query) {
+	if len(s.all) >= s.limit {
+		s.truncated = true
+		return
+	}
+	if key := q.String(); !s.seen[key] {
+		s.seen[key] = true
+		s.all = append(s.all, q)
+	}
+}
+
+// varyPorts sends the requests without a port to each port.
+func (s *requestSet) varyPorts(o *Options) {
+	if len(o.Ports)+len(o.ExtraPorts) == 0 {
+		return
+	}
+	for i, n := 0, len(s.all); i < n; i++ {
+		if s.all[i].Port == 0 && len(o.Ports) > 0 {
+			s.all[i].Port = o.Ports[0]
+		}
+	}
+	for _, q := range s.seeds(true) {
+		for _, q.Port = range slices.Concat(o.Ports, o.ExtraPorts) {
+			s.add(q)
+		}
+	}
+}
+
+// varyTokens adds a token for each rule, and one from an unknown issuer.
+func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
+	if len(rules) == 0 {
+		return
+	}
+	for _, q := range s.seeds(true) {
+		if q.IsTCPConnection {
+			continue
+		}
+		own := q.Claims
+		for _, r := range append(slices.Clip(rules), jwtsim.JWTRuleSettings{}) {
+			issuer := cmp.Or(r.Issuer, "https://other.example")
+			if own != nil && own["iss"] != issuer {
+				continue
+			}
+			q.Claims = map[string]any{"iss": issuer, "sub": "somebody"}
+			if len(r.Audiences) > 0 {
+				q.Claims["aud"] = r.Audiences[0]
+			}
+			maps.Copy(q.Claims, own)
+			s.add(q)
+		}
+	}
+}
+
+// varyRoutes adds requests for each route rule. The policies may see a path only
+// after a rewrite, so it also undoes the rewrites, those of gateways last.
+func (s *requestSet) varyRoutes() {
+	for _, atGateway := range []bool{false, true} {
+		rules := slices.DeleteFunc(slices.Clone(s.rules), func(r *mesh.Rule) bool {
+			return atGateway != slices.ContainsFunc(r.Route.Gateways, func(g string) bool { return g != "mesh" })
+		})
+		if len(rules) == 0 {
+			continue
+		}
+		for _, q := range s.seeds(true) {
+			for _, r := range rules {
+				if atGateway && q.Host != "" && len(r.Route.Hosts) > 0 {
+					q.Host = strings.Replace(r.Route.Hosts[0], "*", "any", 1)
+				}
+				for _, example := range r.Examples(q) {
+					s.add(example)
+				}
+			}
+		}
+	}
+}
+
+// varyClients repeats the requests for each client that the policies or the
+// proxies on its path tell apart.
+func (s *requestSet) varyClients(groups [][]string) {
+	if len(groups) == 0 {
+		return
+	}
+	seeds := s.seeds(false)
+	for _, group := range groups {
+		seen := map[string]bool{}
+		for _, identity := range group {
+			if key := s.identityKey(identity); !seen[key] {
+				seen[key] = true
+				for _, q := range seeds {
+					q.ClientIdentity = "spiffe://" + identity
+					s.add(q)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,281 @@
+package proxypath
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A branch holds the paths that remain after some routing decisions.
+type branch struct {
+	paths []ProxySequence
+	forks []fork
+}
+
+// A fork is a proxy's choice of a route rule.
+type fork struct {
+	choose func(*query.Query) *mesh.Rule
+	// rules lists the results of choose, including nil, and next has a branch
+	// for each.
+	rules []*mesh.Rule
+	next  []*branch
+}
+
+// appendPaths appends the paths that q takes, or all paths if q is nil.
+func (b *branch) appendPaths(out []ProxySequence, q *query.Query) []ProxySequence {
+	out = append(out, b.paths...)
+	for _, f := range b.forks {
+		if q == nil {
+			for _, next := range f.next {
+				out = next.appendPaths(out, nil)
+			}
+			continue
+		}
+		rule := f.choose(q)
+		routed := rule.Apply(*q)
+		out = f.next[slices.Index(f.rules, rule)].appendPaths(out, &routed)
+	}
+	return out
+}
+
+// For returns the paths that the request q takes once routes are applied. If q
+// is nil, the result has the paths of all requests.
+func (p *PossibleProxyChains) For(q *query.Query) *PossibleProxyChains {
+	if p.routed == nil {
+		return p
+	}
+	out := *p
+	out.Paths, out.routed = p.routed.appendPaths(nil, q), nil
+	return &out
+}
+
+// addFork calls then once for each of rules and for nil, with a finder that
+// collects the paths of the requests for which choose returns that rule.
+func (f *pathFinder) addFork(
+	rules []*mesh.Rule, choose func(*query.Query) *mesh.Rule, then func(*pathFinder, *mesh.Rule),
+) {
+	k := fork{choose: choose, rules: append(slices.Clip(rules), nil)}
+	for _, rule := range k.rules {
+		g := *f
+		g.out = &branch{}
+		if rule != nil {
+			g.rules = append(slices.Clip(g.rules), rule)
+		}
+		then(&g, rule)
+		k.next = append(k.next, g.out)
+	}
+	f.out.forks = append(f.out.forks, k)
+}
+
+// appliesRoutes reports whether the finder must apply the routes that it has
+// found. The first pass only notes that there are some.
+func (f *pathFinder) appliesRoutes() bool {
+	if f.ignoreRoutes && !f.TCP {
+		f.foundPaths.routed = &branch{}
+	}
+	return !f.ignoreRoutes && !f.TCP
+}
+
+// routeAtGateway calls then for each way in which the client, a gateway, can
+// send a request to the destination. A request that no route sends there is
+// passed on unchanged.
+func (f *pathFinder) routeAtGateway(then func(*pathFinder)) {
+	destination := f.foundPaths.Destination
+	f.addUnknowns(0, f.manifests.UnknownsFor(manifest.AtGateway, destination))
+	hosts := slices.DeleteFunc(f.manifests.GatewayHosts(destination), func(v manifest.VirtualHost) bool {
+		return f.client.gatewayName != "" && v.Gateway != f.client.gatewayName
+	})
+	if len(hosts) == 0 || !f.appliesRoutes() {
+		then(f)
+		return
+	}
+	var rules []*mesh.Rule
+	for _, v := range hosts {
+		f.foundPaths.Rules = append(f.foundPaths.Rules, v.Table...)
+		for _, rule := range v.Table {
+			if f.backendsOf(rule) != nil && !slices.Contains(rules, rule) {
+				rules = append(rules, rule)
+			}
+		}
+	}
+	f.addFork(rules, func(q *query.Query) *mesh.Rule {
+		for _, v := range hosts {
+			if rule := v.Select(q); v.Serves(q.Host) && slices.Contains(rules, rule) {
+				return rule
+			}
+		}
+		return nil
+	}, func(g *pathFinder, rule *mesh.Rule) {
+		if rule != nil && len(g.backendsOf(rule)) == 1 {
+			to := g.backendsOf(rule)[0]
+			g.subset = g.manifests.Subset(to.Host, to.Subset)
+		}
+		then(g)
+	})
+}
+
+// backendsOf returns the backends of rule that are the destination.
+func (f *pathFinder) backendsOf(rule *mesh.Rule) []mesh.Backend {
+	var out []mesh.Backend
+	for _, to := range rule.Backends {
+		service, _ := f.manifests.ServiceForHost(to.Host, rule.Route.Namespace)
+		if service == f.foundPaths.Destination && (to.Port == 0 || f.port == 0 || to.Port == f.port) {
+			out = append(out, to)
+		}
+	}
+	return out
+}
+
+// routeInMesh adds the paths from a proxy that routes the destination's
+// requests to the pods that receive them. That proxy is the waypoint in before,
+// or else the client's sidecar.
+func (f *pathFinder) routeInMesh(before []Proxy) {
+	f.addUnknowns(len(before), f.manifests.UnknownsFor(manifest.AtRouter, f.foundPaths.Destination))
+	f.subset = nil
+	table := f.meshTable(before)
+	if len(table) == 0 || !f.appliesRoutes() {
+		f.addPathsToPods(before, f.servicePods())
+		return
+	}
+	f.foundPaths.Rules = append(f.foundPaths.Rules, table...)
+	f.addFork(table, table.Select, func(g *pathFinder, rule *mesh.Rule) {
+		switch {
+		case rule == nil:
+			g.addProxySequenceToResult(ProxySequence{Proxies: before, Routing: "no rule of " + table[0].Route.String() +
+				" matches, so the client gets status 404 and no pod receives the request"})
+		case len(rule.Backends) == 0:
+			g.addProxySequenceToResult(ProxySequence{Proxies: before, Routing: rule.Route.String() +
+				" responds by itself, so no pod receives the request"})
+		default:
+			for _, to := range rule.Backends {
+				g.addBackend(before, rule, to)
+			}
+		}
+	})
+}
+
+func (f *pathFinder) addBackend(before []Proxy, rule *mesh.Rule, to mesh.Backend) {
+	g := f.when("")
+	service, inMesh := f.manifests.ServiceForHost(to.Host, rule.Route.Namespace)
+	if len(rule.Backends) > 1 {
+		g = f.when(strings.TrimSpace(rule.Route.String() + " picks " + to.Host + " " + to.Subset))
+	}
+	if service != f.foundPaths.Destination {
+		g.routing = rule.Route.String() + " sends the request to " + to.Host
+	}
+	if !inMesh {
+		g.addProxySequenceToResult(ProxySequence{Proxies: before})
+		return
+	}
+	g.backend, g.subset = service, f.manifests.Subset(to.Host, to.Subset)
+	g.port = cmp.Or(to.Port, f.manifests.SingleServicePort(service), f.port)
+	g.addPathsToPods(before, g.servicePods())
+}
+
+// meshTable returns the route table for the destination at the waypoint in
+// before, or else at the client's sidecar.
+func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
+	destination := f.foundPaths.Destination
+	var proxyNamespace string
+	if len(before) > 0 {
+		proxyNamespace = before[0].GatewayOrWorkload.Namespace
+	} else {
+		proxyNamespace = f.client.workload.Namespace
+	}
+	// istiod merges the HTTPRoutes that have the same namespace and port. The
+	// order of the resulting groups depends on the age of the objects.
+	var groups [][]*mesh.Route
+	index := map[[3]string]int{}
+	for _, r := range f.manifests.MeshRoutes(destination) {
+		own := r.Namespace == destination.Namespace || r.Namespace == proxyNamespace
+		if !own && (len(before) > 0 || r.Kind == "HTTPRoute") ||
+			len(mesh.NewTable([]*mesh.Route{r}, "mesh", f.port)) == 0 {
+			continue
+		}
+		key, attached := f.routeGroup(r)
+		if !attached {
+			continue
+		}
+		if _, ok := index[key]; !ok {
+			index[key] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[index[key]] = append(groups[index[key]], r)
+	}
+	if len(groups) == 0 {
+		return nil
+	}
+	for _, group := range groups[1:] {
+		f.addRouteUnknown(len(before), group[0], "it competes with "+groups[0][0].String()+", and the older one wins")
+	}
+	table := mesh.NewTable(groups[0], "mesh", f.port)
+	if i := slices.IndexFunc(table, func(r *mesh.Rule) bool { return r.Port != 0 }); i >= 0 && f.port == 0 {
+		f.addRouteUnknown(len(before), table[i].Route, "it applies to one port, so specify the port")
+	}
+	return table
+}
+
+// routeGroup returns a key that is equal for the routes that istiod merges. It
+// returns false if r is attached only to other ports of the destination.
+func (f *pathFinder) routeGroup(r *mesh.Route) (key [3]string, attached bool) {
+	if r.Kind == "VirtualService" {
+		return [3]string{r.Namespace, r.Name, r.Location}, true
+	}
+	o := f.foundPaths.Destination
+	for _, p := range r.Parents {
+		if p.Kind != o.Kind || p.Namespace != o.Namespace || p.Name != o.Name {
+			continue
+		}
+		if p.Port == 0 {
+			return [3]string{r.Namespace}, true
+		}
+		if p.Port == f.port || f.port == 0 {
+			key, attached = [3]string{r.Namespace, "", "one port"}, true
+		}
+	}
+	if attached && f.port == 0 && len(f.manifests.Ports(o)) > 1 {
+		f.addRouteUnknown(0, r, "it applies to one port, so specify the port")
+	}
+	return key, attached
+}
+
+func (f *pathFinder) addRouteUnknown(after int, r *mesh.Route, reason string) {
+	if !f.TCP {
+		f.addUnknowns(after, []*manifest.Unknown{manifest.UnknownRoute(r, reason)})
+	}
+}
+
+// addUnknowns records objects that take effect once the given number of proxies
+// has allowed the request.
+func (f *pathFinder) addUnknowns(after int, all []*manifest.Unknown) {
+	for _, u := range all {
+		f.unknowns = append(slices.Clip(f.unknowns), Unknown{u, after})
+	}
+}
+
+// addProxyUnknowns records the unknown objects at p, which is at index i of its
+// path.
+func (f *pathFinder) addProxyUnknowns(i int, p *Proxy) {
+	f.addUnknowns(i, f.manifests.UnknownsAt(manifest.BeforePolicies, &p.Target, p.Enforcer))
+	if p.Enforcer != istio.ByZtunnel {
+		f.addUnknowns(i+1, f.manifests.UnknownsAt(manifest.AfterPolicies, &p.Target, p.Enforcer))
+	}
+}
+
+// when returns a copy of f whose paths apply only under condition.
+func (f *pathFinder) when(condition string) *pathFinder {
+	g := *f
+	g.condition = joinConditionDescriptions(f.condition, condition)
+	return &g
+}
+
+// assuming is like when, for a condition that the input should have settled.
+func (f *pathFinder) assuming(condition string) *pathFinder {
+	f.foundPaths.uncertain = f.foundPaths.uncertain || condition != ""
+	return f.when(condition)
+}
