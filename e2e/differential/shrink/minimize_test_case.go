@@ -28,8 +28,14 @@ type PolicyRequestPair struct {
 func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
+	return Minimize(p, shrinkTestCaseByOneStep, limit, findFailing)
+}
+
+// Minimize is like [Shrink] for any type of test case. The callback smaller
+// returns the candidates that are one step simpler than its argument.
+func Minimize[T any](p T, smaller func(T) []T, limit int, findFailing func([]T) (int, error)) (T, error) {
 	for {
-		candidates := shrinkTestCaseByOneStep(p)
+		candidates := smaller(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
 			i, err := findFailing(chunk)

@@ -1,0 +1,113 @@
+package generated
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func TestMain(m *testing.M) {
+	for _, scope := range istiolog.Scopes() {
+		scope.SetOutputLevel(istiolog.NoneLevel)
+	}
+	// Each istiod creates a lot of garbage. The variable keeps the commands from
+	// setting a memory limit of their own.
+	debug.SetGCPercent(400)
+	if err := os.Setenv("GOGC", "400"); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
+
+func setting(name string, otherwise int) int {
+	n, _ := strconv.Atoi(os.Getenv(name))
+	return cmp.Or(n, otherwise)
+}
+
+// forEachSeed runs f in a parallel subtest for each seed, and returns when all
+// have ended. A test whose meshes cost more passes a share above 1, and gets that
+// fraction of them.
+func forEachSeed(t *testing.T, share int, f func(t *testing.T, seed uint64)) {
+	t.Helper()
+	t.Run("seed", func(t *testing.T) {
+		first := setting("SEED", 1)
+		for i := range max(setting("MESHES", 24)/share, 1) {
+			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+				t.Parallel()
+				f(t, uint64(first+i))
+			})
+		}
+	})
+}
+
+// optionsFor gives every fifth mesh an object that the tools do not understand.
+func optionsFor(seed uint64) Options { return Options{Unknown: seed%5 == 0} }
+
+// shrinks limits the failures that are minimized, which takes up to a minute.
+var shrinks atomic.Int32
+
+// failIf fails the test with a minimal mesh if problem returns a description for
+// m. It asks twice, because istiod does not signal when it has settled.
+func failIf(t *testing.T, m Mesh, problem func(Mesh) string) {
+	t.Helper()
+	if problem(m) == "" {
+		return
+	}
+	if int(shrinks.Add(1)) <= setting("SHRINK", 2) {
+		m = Shrink(m, func(m Mesh) bool { return problem(m) != "" })
+	}
+	if text := problem(m); text != "" {
+		t.Errorf("%s\n%s", text, m.YAML())
+	}
+}
+
+// runAuthz runs "waypoint authz" and returns its standard output and exit code.
+// For an error, it returns the message instead.
+func runAuthz(stdin string, args ...string) (string, int) {
+	c := authzcmd.Command()
+	var out, notes bytes.Buffer
+	c.SetArgs(args)
+	c.SetIn(strings.NewReader(stdin))
+	c.SetOut(&out)
+	c.SetErr(&notes)
+	c.SilenceUsage, c.SilenceErrors = true, true
+	var exit interface{ ExitCode() int }
+	switch err := c.Execute(); {
+	case errors.As(err, &exit):
+		return out.String(), exit.ExitCode()
+	case err != nil:
+		return err.Error(), 2
+	}
+	return out.String(), 0
+}
+
+func writeMesh(t *testing.T, m Mesh) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "mesh.yaml")
+	testutil.NoError(t, os.WriteFile(path, []byte(m.YAML()), 0o600))
+	return path
+}
+
+// observe returns the outcomes of each request in m.
+func observe(t *testing.T, m Mesh, requests []Request) (all [][]Outcome) {
+	t.Helper()
+	Run(t, m, func(c *Cluster) {
+		for _, r := range requests {
+			all = append(all, c.Send(r))
+		}
+	})
+	return all
+}

@@ -1,0 +1,163 @@
+package generated
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"istio.io/istio/pkg/util/sets"
+	"istio.io/istio/pkg/workloadapi"
+	"istio.io/istio/pkg/workloadapi/security"
+)
+
+// This file follows ztunnel's src/proxy/outbound.rs and src/rbac.rs.
+
+func addressOf(w *workloadapi.Workload) netip.Addr {
+	ip, _ := netip.AddrFromSlice(w.GetAddresses()[0])
+	return ip
+}
+
+// lookup returns the service or the workload that has an address.
+func (c *Cluster) lookup(ip netip.Addr) (*workloadapi.Service, *workloadapi.Workload) {
+	found, _ := c.istiod.Env().AddressInformation(sets.New("/" + ip.String()))
+	var workload *workloadapi.Workload
+	for _, a := range found {
+		if a.GetService() != nil {
+			return a.GetService(), nil
+		}
+		workload = a.GetWorkload()
+	}
+	return nil, workload
+}
+
+// endpoints returns the workloads of the service namespace/hostname.
+func (c *Cluster) endpoints(service string) []*workloadapi.Workload {
+	all, _ := c.istiod.Env().AddressInformation(nil)
+	var out []*workloadapi.Workload
+	for _, a := range all {
+		if a.GetWorkload().GetServices()[service] != nil {
+			out = append(out, a.GetWorkload())
+		}
+	}
+	slices.SortFunc(out, func(a, b *workloadapi.Workload) int { return strings.Compare(a.GetUid(), b.GetUid()) })
+	return out
+}
+
+// balance calls send for each endpoint of service, with f addressed to it.
+func (c *Cluster) balance(service *workloadapi.Service, f flow,
+	send func(*workloadapi.Workload, flow) Outcome) []Outcome {
+	key := service.GetNamespace() + "/" + service.GetHostname()
+	var out []Outcome
+	for _, w := range c.endpoints(key) {
+		for _, port := range w.GetServices()[key].GetPorts() {
+			if port.GetServicePort() == uint32(f.to.Port()) {
+				next := f
+				next.to = netip.AddrPortFrom(addressOf(w), uint16(port.GetTargetPort()))
+				out = append(out, send(w, next))
+			}
+		}
+	}
+	return out
+}
+
+// sendOverNetwork sends f to its address. kube-proxy knows only Services.
+func (c *Cluster) sendOverNetwork(f flow) []Outcome {
+	service, _ := c.lookup(f.to.Addr())
+	if service == nil {
+		return []Outcome{c.deliver(f)}
+	}
+	if !strings.HasSuffix(service.GetHostname(), ".svc.cluster.local") {
+		return nil
+	}
+	return c.balance(service, f, func(_ *workloadapi.Workload, f flow) Outcome { return c.deliver(f) })
+}
+
+func (c *Cluster) sendFromZtunnel(client *pod, f flow) []Outcome {
+	direct := func(w *workloadapi.Workload, f flow) Outcome {
+		if w.GetTunnelProtocol() == workloadapi.TunnelProtocol_HBONE {
+			f.transport, f.identity = hbone, client.identity()
+		}
+		return c.deliver(f)
+	}
+	service, workload := c.lookup(f.to.Addr())
+	waypoint := service.GetWaypoint()
+	if service == nil {
+		waypoint = workload.GetWaypoint()
+	}
+	switch {
+	case waypoint != nil:
+		name := waypoint.GetHostname()
+		at := addressOf(c.endpoints(name.GetNamespace() + "/" + name.GetHostname())[0])
+		return []Outcome{c.sendToWaypoint(client, c.podAt(at), f)}
+	case service != nil:
+		return c.balance(service, f, direct)
+	}
+	return []Outcome{direct(workload, f)}
+}
+
+// ztunnelAllows reports whether the ztunnel of p accepts the connection of f.
+func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
+	_, w := c.lookup(p.ip)
+	hasAllow, allowed := false, false
+	for _, one := range c.istiod.Env().Policies(nil) {
+		a := one.Authorization
+		applies := a.GetScope() == security.Scope_GLOBAL ||
+			a.GetScope() == security.Scope_NAMESPACE && a.GetNamespace() == p.namespace ||
+			slices.Contains(w.GetAuthorizationPolicies(), a.GetNamespace()+"/"+a.GetName())
+		if a == nil || !applies || a.GetDryRun() {
+			continue
+		}
+		matches := slices.ContainsFunc(a.GetGroups(), func(g *security.Group) bool {
+			return !slices.ContainsFunc(g.GetRules(), func(r *security.Rules) bool {
+				return len(r.GetMatches()) > 0 &&
+					!slices.ContainsFunc(r.GetMatches(), func(m *security.Match) bool {
+						return matchesConnection(m, f)
+					})
+			})
+		})
+		if a.GetAction() == security.Action_DENY && matches {
+			return false
+		}
+		if a.GetAction() == security.Action_ALLOW {
+			hasAllow, allowed = true, allowed || matches
+		}
+	}
+	return allowed || !hasAllow
+}
+
+// matchesConnection evaluates m. The generator writes no conditions on addresses.
+func matchesConnection(m *security.Match, f *flow) bool {
+	var namespace, account string
+	if parts := strings.Split(f.identity, "/"); len(parts) == 5 {
+		namespace, account = parts[2], parts[4]
+	}
+	is := func(value string) func(*security.StringMatch) bool {
+		return func(s *security.StringMatch) bool {
+			switch s := s.GetMatchType().(type) {
+			case *security.StringMatch_Exact:
+				return value == s.Exact
+			case *security.StringMatch_Prefix:
+				return strings.HasPrefix(value, s.Prefix)
+			case *security.StringMatch_Suffix:
+				return strings.HasSuffix(value, s.Suffix)
+			}
+			return value != ""
+		}
+	}
+	conditions := 0
+	ok := fits(&conditions, m.GetPrincipals(), m.GetNotPrincipals(), is(f.identity)) &&
+		fits(&conditions, m.GetNamespaces(), m.GetNotNamespaces(), is(namespace)) &&
+		fits(&conditions, m.GetServiceAccounts(), m.GetNotServiceAccounts(),
+			func(s *security.ServiceAccountMatch) bool {
+				return s.GetNamespace() == namespace && s.GetServiceAccount() == account
+			}) &&
+		fits(&conditions, m.GetDestinationPorts(), m.GetNotDestinationPorts(), func(port uint32) bool {
+			return port == uint32(f.to.Port())
+		})
+	return ok && conditions > 0
+}
+
+func fits[T any](conditions *int, values, notValues []T, matches func(T) bool) bool {
+	*conditions += len(values) + len(notValues)
+	return (len(values) == 0 || slices.ContainsFunc(values, matches)) && !slices.ContainsFunc(notValues, matches)
+}
