@@ -3,12 +3,15 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/demo"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
 // normalizeDemoAddresses validates the --listen and --backend addresses in o
@@ -25,6 +28,21 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 		}
 	}
 	return nil
+}
+
+// readDemoInput validates the namespace in o, and reads stdin if a path is "-".
+func readDemoInput(o *demo.Options, stdin io.Reader) (err error) {
+	switch {
+	case o.Namespace == "":
+	case len(o.ManifestPaths) == 0:
+		return errors.New("--namespace applies to your own manifests; pass them with -f")
+	case !(manifests.ServiceAccount{Namespace: o.Namespace, Name: "default"}).IsValid():
+		return fmt.Errorf("invalid namespace %q: must consist of lowercase letters, digits and dashes", o.Namespace)
+	}
+	if slices.Contains(o.ManifestPaths, "-") {
+		o.Stdin, err = io.ReadAll(stdin)
+	}
+	return err
 }
 
 func demoCommand(extensions []extend.Extension) *cobra.Command {
@@ -50,14 +68,17 @@ the complete mesh.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Out, o.ManifestPaths = cmd.OutOrStdout(), append(o.ManifestPaths, args...)
 			for _, path := range args {
-				if _, err := os.Stat(path); err != nil {
-					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory: %w", path, err)}
+				if _, err := os.Stat(path); err != nil && path != "-" {
+					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory", path)}
 				}
 			}
 			if o.GenerateTraffic && (once || initDir != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
 			if err := normalizeDemoAddresses(&o); err != nil {
+				return usageError{err}
+			}
+			if err := readDemoInput(&o, cmd.InOrStdin()); err != nil {
 				return usageError{err}
 			}
 			if initDir != "" {
@@ -68,10 +89,14 @@ the complete mesh.`,
 					"wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)
 				return nil
 			}
-			if !once {
-				return demo.Run(cmd.Context(), o)
+			run := demo.Run
+			if once {
+				run = demo.RunScenarioOnce
 			}
-			err := demo.RunScenarioOnce(cmd.Context(), o)
+			err := run(cmd.Context(), o)
+			if _, ok := errors.AsType[demo.InputError](err); ok {
+				return usageError{err}
+			}
 			if errors.Is(err, demo.ErrUnexpectedResponse) {
 				return silentExitError(1) // the table already shows the failure
 			}
@@ -80,7 +105,9 @@ the complete mesh.`,
 	}
 	c.Flags().StringArrayVarP(&o.ManifestPaths, "filename", "f", nil,
 		"manifest file or directory with policies, routes, plugins, "+
-			"Services, workloads or a Gateway (repeatable)")
+			"Services, workloads or a Gateway, or - for standard input (repeatable)")
+	c.Flags().StringVarP(&o.Namespace, "namespace", "n", "",
+		`namespace of the objects that specify none, as in kubectl apply (default "default")`)
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.BackendAddrByService, "backend", nil,
 		"use your own local server as a Service's backend, such "+

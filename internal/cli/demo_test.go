@@ -152,7 +152,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	if got := post(); got != 403 {
 		t.Errorf("POST: %d, want 403", got)
 	}
-	out.waitFor(t, `allow-get rule 0: header :method: expected "GET", got "POST"`)
+	out.waitFor(t, `default/allow-get rules[0]: method is "POST", expected "GET"`)
 
 	policy := filepath.Join(dir, "policy.yaml")
 	b, err := os.ReadFile(policy)
@@ -180,14 +180,13 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
 	}
 
-	// A change that only the waypoint detects as invalid is rolled back
-	// completely.
+	// An invalid route leaves the previous configuration in effect.
 	route := filepath.Join(dir, "route.yaml")
 	broken := strings.Replace(testRouteYAML, "VALUE", "'/('", 1)
 	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.waitFor(t, "the waypoint rejected the configuration:")
+	out.waitFor(t, "spec.rules[0].matches[0].path.value: error parsing regexp")
 	if got := post(); got != 200 {
 		t.Errorf("POST after a refused configuration: %d, want 200 as before", got)
 	}
@@ -210,3 +209,18 @@ spec:
   - matches: [{path: {type: RegularExpression, value: VALUE}}]
     backendRefs: [{name: helloworld, port: 5000}]
 `
+
+func TestDemoRejectsInvalidInput(t *testing.T) {
+	broken := filepath.Join(t.TempDir(), "broken.yaml")
+	testutil.NoError(t, os.WriteFile(broken, []byte("kind: ["), 0o600))
+	for want, args := range map[string][]string{
+		"missing.yaml: no such file": {"-f", "missing.yaml"},
+		"invalid YAML":               {"-f", broken},
+		`invalid namespace "Shop"`:   {"-n", "Shop", "-f", broken},
+		"pass them with -f":          {"-n", "shop"},
+	} {
+		if out, code := runCommand(t, append([]string{"demo"}, args...)...); code != 2 || !strings.Contains(out, want) {
+			t.Errorf("demo %q: exit code %d and output %q, want 2 and %q", args, code, out, want)
+		}
+	}
+}

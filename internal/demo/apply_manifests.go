@@ -65,7 +65,6 @@ func (s *runningDemo) waitUntilConfigActive(ctx context.Context) error {
 	}
 	// The currently compiled configuration may not include the last resource
 	// yet. The next version, if there is one, does.
-	defer func() { s.activeMesh.Store(s.mesh.Load()) }()
 	version := s.waypointServer.CompiledConfig().Version
 	for end := time.Now().Add(configActivationTimeout); time.Now().Before(end) &&
 		s.waypointServer.CompiledConfig().Version == version; {

@@ -23,7 +23,11 @@ func (s *runningDemo) printBanner(out io.Writer) {
 		for _, p := range svc.Ports {
 			fmt.Fprintf(out, " :%d", p.Number)
 		}
-		fmt.Fprintf(out, "  (%d pods)\n", len(m.Endpoints(svc)))
+		pods := fmt.Sprint(len(m.Endpoints(svc)), " pods")
+		if len(m.Endpoints(svc)) == 1 {
+			pods = "1 pod"
+		}
+		fmt.Fprintf(out, "  (%s)\n", pods)
 	}
 	for _, p := range m.Policies {
 		fmt.Fprintf(out, "  policy   %s/%s  %s\n", p.Namespace, p.Name, p.Spec.GetAction())
@@ -49,6 +53,16 @@ func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	defaultPod, clientErr := findClientPod(m, "")
 	if err != nil || clientErr != nil {
 		return // the mesh has no Service or no client
+	}
+	fmt.Fprintf(out, "           requests go to %s.%s:%d unless you set x-demo-to\n",
+		service.Name, service.Namespace, port)
+	if service.DeniesWaypoint {
+		fmt.Fprintf(out, "           ztunnel denies the waypoint's connections to %s; see the warning below\n",
+			service.Name)
+		return
+	}
+	if len(m.PluginsFor(service)) > 0 {
+		fmt.Fprintln(out, "           these examples consider policies, but not extensions")
 	}
 	finder := &exampleRequestFinder{mesh: m, service: service, port: port}
 	allowed := finder.findRequest(defaultPod, true)
@@ -76,12 +90,13 @@ func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string)
 		}
 	}
 	for _, other := range m.Services {
-		if other == service || len(other.Ports) == 0 || len(m.Endpoints(other)) == 0 {
+		if other == service || len(other.Ports) == 0 || len(m.Endpoints(other)) == 0 || other.DeniesWaypoint {
 			continue
 		}
 		to := &exampleRequestFinder{mesh: m, service: other, port: other.Ports[0].Number}
+		to.name = other.Name + "." + other.Namespace
 		if e := to.findRequest(defaultPod, true); e != nil {
-			e.service = other.Name + "." + other.Namespace
+			e.service = to.name
 			line("to another service", e)
 			break
 		}

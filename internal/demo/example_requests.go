@@ -1,8 +1,8 @@
 package demo
 
 import (
+	"cmp"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"strings"
 
@@ -53,6 +53,7 @@ type exampleRequestFinder struct {
 	mesh    *manifests.Mesh
 	service *manifests.Service
 	port    uint16
+	name    string // the value of x-demo-to, if any
 }
 
 // maxExampleCandidates is the maximum number of requests that the demo
@@ -64,7 +65,7 @@ const maxExampleCandidates = 2000
 // request if wantAllowed is true, and deny it otherwise. Simple requests are
 // tried first. The result is nil if no such request is found.
 func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
-	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
+	rules, err := istio.Compile(a.mesh.Policies, *a.mesh.Target(a.service))
 	if err != nil {
 		return nil // invalid policies are reported elsewhere
 	}
@@ -75,17 +76,17 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	path := a.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
 	if found, err := witness.Generate(a.mesh.Policies,
-		witness.Options{MeshAndProtocolSettings: policyTarget(a.mesh, a.service),
+		witness.Options{MeshAndProtocolSettings: *a.mesh.Target(a.service),
 			RequestTemplate: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(a.mesh, "")
 	for _, q := range tries {
-		if !isCurlFriendly(&q, len(a.mesh.RequestAuthentications) > 0) {
+		if !isCurlFriendly(&q, len(a.mesh.JWTRules(a.service)) > 0) {
 			continue
 		}
 		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.ServiceAccount.Principal(), clientPod.IP, clientPod.IP
-		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port),
+		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", hostHeader(a.name, a.service, a.port),
 			a.port, a.service.VIP
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
@@ -116,21 +117,16 @@ func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 // pathMatchingRoute returns a request path that one of the Service's routes
 // matches. It returns "/hello" if the Service has no suitable route.
 func (a *exampleRequestFinder) pathMatchingRoute() string {
-	for _, r := range a.mesh.Routes {
-		for _, p := range r.Parents {
-			if p.Namespace != a.service.Namespace || p.Name != a.service.Name {
-				continue
-			}
-			for _, rule := range r.Rules {
-				if len(rule.Matches) == 0 && rule.Fault == nil {
-					return "/hello"
+	for _, g := range a.mesh.RouteGroups(a.service, a.port) {
+		for _, r := range g.Rules {
+			m := r.Match
+			if r.Action.GetFault() == nil && m.GetMethod() == nil && m.GetUri().GetRegex() == "" &&
+				len(m.GetHeaders())+len(m.GetQueryParams()) == 0 {
+				path := cmp.Or(m.GetUri().GetExact(), m.GetUri().GetPrefix())
+				if path != "" && m.GetUri().GetPrefix() != "/" {
+					return path
 				}
-				for _, m := range rule.Matches {
-					if m.Path != nil && m.Path.Type != "RegularExpression" && len(m.Headers)+len(m.Query) == 0 &&
-						m.Method == "" && rule.Fault == nil {
-						return m.Path.Value
-					}
-				}
+				return "/hello"
 			}
 		}
 	}

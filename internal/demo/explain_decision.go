@@ -1,105 +1,74 @@
 package demo
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// explainDecision describes which policy allowed or denied the request x, or
-// why no ALLOW policy matched. It evaluates the request as the client sent it
-// against the manifests' policies, using package authz. The actual decision was
-// made by the waypoint.
-func explainDecision(x *loggedRequest) string {
-	mesh := x.activeMesh
-	rules, err := istio.Compile(mesh.Policies, policyTarget(mesh, x.service))
-	if err != nil {
-		return err.Error()
+// explain returns the waypoint's own reasons for the outcome of x, one per
+// line.
+func (x *loggedRequest) explain() string {
+	if x.err != nil {
+		return ""
 	}
-	chain, err := rules.Chain()
-	if err != nil {
-		return err.Error()
+	e := &x.logEntry
+	var lines []string
+	if isLogged(e.AuthzReason) {
+		lines = append(lines, e.AuthzResult+": "+e.AuthzReason)
+	} else if !isLogged(e.FailureReason) {
+		lines = append(lines, "the waypoint evaluated no policy")
 	}
-	if len(chain) == 0 {
-		return "no policy applies to " + x.service.Name
+	if fmt.Sprint(e.Audited) == "true" {
+		lines = append(lines, "an AUDIT policy matches")
 	}
-	req, err := x.authzRequest()
-	if err != nil {
-		return err.Error()
-	}
-	var b strings.Builder
-	for _, f := range chain {
-		if f.Enforced != nil {
-			d := f.Enforced.Explain(req)
-			writeExplanation(&b, d)
-			if !d.Decision.Allowed {
-				break
-			}
-		}
-		if f.Shadow != nil {
-			if d := f.Shadow.Decide(req); d.Policy != "" {
-				fmt.Fprintf(&b, "dry run: %s policy %s would match\n", f.Shadow.Action(), shortRuleName(d.Policy))
-			}
+	for _, dryRun := range [][2]string{{"DENY", e.DryRunDeny}, {"ALLOW", e.DryRunAllow}} {
+		if p, ok := authz.ParseSource(dryRun[1]); ok {
+			lines = append(lines,
+				fmt.Sprintf("dry run: %s policy %s/%s rules[%d] would match", dryRun[0], p.Namespace, p.Name, p.Rule))
 		}
 	}
-	return b.String()
-}
-
-// policyTarget returns the target whose policies the waypoint evaluates for
-// requests to s.
-func policyTarget(m *manifests.Mesh, s *manifests.Service) istio.Target {
-	return istio.Target{
-		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name},
-		Objects: []istio.Object{{Kind: "Service", Namespace: s.Namespace, Name: s.Name}},
+	if isLogged(e.FailureReason) {
+		lines = append(lines, e.FailureReason, e.TroubleshootingHint)
 	}
-}
-
-func writeExplanation(b *strings.Builder, x authz.Explanation) {
-	d := x.Decision
 	switch {
-	case d.Policy != "" && d.Action == authz.Log:
-		fmt.Fprintf(b, "audited by %s\n", shortRuleName(d.Policy))
-	case d.Policy != "" && d.Allowed:
-		fmt.Fprintf(b, "allowed by %s\n", shortRuleName(d.Policy))
-	case d.Policy != "":
-		fmt.Fprintf(b, "denied by %s\n", shortRuleName(d.Policy))
-	case !d.Allowed:
-		b.WriteString("no ALLOW policy matches:\n")
-		for _, p := range x.Policies {
-			for _, f := range p.Reasons {
-				fmt.Fprintf(b, "  %s: %s\n", shortRuleName(p.Policy), f)
-			}
-		}
+	case x.ignoredToken:
+		lines = append(lines, "the token is ignored, because no RequestAuthentication applies to "+x.service.Name)
+	case !x.signedToken && strings.HasPrefix(e.ResponseCodeDetails, "jwt_authn_access_denied"):
+		lines = append(lines, "the demo does not fetch keys from a jwksUri; to send a token, use x-demo-claims")
 	}
+	return strings.Join(lines, "\n")
 }
 
-// shortRuleName shortens an RBAC rule name such as
-// ns[default]-policy[allow-get]-rule[0] to "allow-get rule 0".
-func shortRuleName(key string) string {
-	src, ok := authz.ParseSource(key)
-	if !ok {
-		return key
-	}
-	return fmt.Sprintf("%s rule %d", src.Name, src.Rule)
-}
+// isLogged reports whether a field of the access log has a value.
+func isLogged(field string) bool { return field != "" && field != "-" }
 
-// authzRequest converts x to a request that package authz can evaluate.
-func (x *loggedRequest) authzRequest() (*authz.Request, error) {
-	q := query.Query{
-		ClientIdentity: x.clientPod.ServiceAccount.Principal(), Method: x.method, Scheme: "http",
-		Host: x.host, Path: x.uri,
-		Claims: x.jwtClaims, Port: x.port,
-		DestinationIP: x.service.VIP, SourceIP: x.clientPod.IP, RemoteIP: x.clientPod.IP,
-	}
-	for name, values := range x.header {
-		for _, v := range values {
-			q.Headers = append(q.Headers, query.Header{Name: name, Value: v})
+// filterWarnings is a log handler that passes on the warnings of the waypoint's
+// filters, such as the error of a Lua script. The request may succeed in spite
+// of them, so the access log does not have them.
+type filterWarnings chan string
+
+func (w filterWarnings) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (w filterWarnings) WithAttrs([]slog.Attr) slog.Handler           { return w }
+func (w filterWarnings) WithGroup(string) slog.Handler                { return w }
+
+func (w filterWarnings) Handle(_ context.Context, r slog.Record) error {
+	var filter, details string
+	for a := range r.Attrs {
+		if a.Key == "filter" {
+			filter = a.Value.String()
+		} else {
+			details += fmt.Sprintf(" %s=%q", a.Key, a.Value)
 		}
 	}
-	return q.ToAuthzRequest(pathnorm.Base)
+	if filter != "" {
+		select {
+		case w <- fmt.Sprintf("%s: %s%s", filter, r.Message, details):
+		default: // the log file has it too
+		}
+	}
+	return nil
 }

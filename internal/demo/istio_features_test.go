@@ -41,7 +41,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	}
 
 	own := []manifests.File{{Name: "policy.yaml", Data: []byte(policyYAMLWithPodSelector("curl"))}}
-	files, _ := manifests.AddDefaultManifests(own, mustDefaultManifests(t))
+	files, _ := manifests.AddDefaultManifests(own, mustDefaultManifests(t), manifests.Waypoint{})
 	testutil.NoError(t, s.applyManifests(t.Context(), files))
 	for range 10 {
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {

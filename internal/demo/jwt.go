@@ -1,21 +1,27 @@
 package demo
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+	securityv1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // A jwtIssuer signs JWTs on behalf of every issuer that a RequestAuthentication
-// trusts. The demo configures all of those issuers with the jwtIssuer's key.
+// trusts. The demo adds the jwtIssuer's key to those of every issuer.
 type jwtIssuer struct {
 	signer jose.Signer
 	jwks   string
@@ -36,42 +42,59 @@ func newJWTIssuer() (*jwtIssuer, error) {
 	return &jwtIssuer{signer, string(jwks)}, err
 }
 
-// signToken returns a signed JWT for the JSON claims in text, along with the
-// final claims. If they are missing, it adds the sub and exp claims, and the
-// issuer and audience of the mesh's first JWT rule.
-func (i *jwtIssuer) signToken(m *manifests.Mesh, text string) (string, map[string]any, error) {
-	claims := map[string]any{}
-	if err := json.Unmarshal([]byte(text), &claims); err != nil {
-		return "", nil, fmt.Errorf("%s: expected JSON claims such as {\"role\":\"admin\"}: %w", claimsHeader, err)
+// addToken signs the JSON claims in text, and puts the token where the first
+// of rules for its issuer expects it. It returns the request's path and query,
+// which are target unless the token is a query parameter.
+func (i *jwtIssuer) addToken(h http.Header, target string, rules []*securityv1.JWTRule, text string) (string, error) {
+	var claims map[string]any
+	if err := json.Unmarshal([]byte(text), &claims); err != nil || claims == nil {
+		return "", fmt.Errorf(`%s: invalid value %q; expected JSON claims such as {"role":"admin"}`, claimsHeader, text)
 	}
-	if len(m.RequestAuthentications) == 0 {
-		return "", nil, errors.New(claimsHeader + " requires a RequestAuthentication in the manifests")
+	rule := &securityv1.JWTRule{}
+	at := slices.IndexFunc(rules, func(r *securityv1.JWTRule) bool { return claims["iss"] == r.GetIssuer() })
+	if at >= 0 {
+		rule = rules[at]
+	} else if len(rules) > 0 {
+		rule = rules[0]
 	}
-	add := func(name string, value any) {
-		if _, exists := claims[name]; !exists {
-			claims[name] = value
-		}
-	}
-	for _, a := range m.RequestAuthentications {
-		for _, r := range a.Spec.GetJwtRules() {
-			add("iss", r.GetIssuer())
-			if len(r.GetAudiences()) > 0 && claims["iss"] == r.GetIssuer() {
-				add("aud", r.GetAudiences()[0])
-			}
-		}
-	}
-	add("sub", "demo")
-	add("exp", time.Now().Add(time.Hour).Unix())
-	payload, err := json.Marshal(claims)
+	token, err := i.sign(claims, rule)
 	if err != nil {
-		return "", nil, err
+		return "", err
+	}
+	var headers []jwtrule.Location
+	for _, from := range rule.GetFromHeaders() {
+		headers = append(headers, jwtrule.Location{Name: from.GetName(), Prefix: from.GetPrefix()})
+	}
+	switch l := jwtrule.Locations(headers, rule.GetFromParams(), rule.GetFromCookies())[0]; {
+	case l.Kind == jwtrule.Header:
+		h.Set(l.Name, l.Prefix+token)
+	case l.Kind == jwtrule.Cookie:
+		h.Set("Cookie", strings.Join(append(h.Values("Cookie"), l.Name+"="+token), "; "))
+	case strings.Contains(target, "?"):
+		target += "&" + url.QueryEscape(l.Name) + "=" + token
+	default:
+		target += "?" + url.QueryEscape(l.Name) + "=" + token
+	}
+	return target, nil
+}
+
+// sign returns a JWT with claims. If they are missing, it adds the sub and exp
+// claims, and the issuer and audience of rule.
+func (i *jwtIssuer) sign(claims map[string]any, rule *securityv1.JWTRule) (string, error) {
+	all := map[string]any{
+		"iss": cmp.Or(rule.GetIssuer(), "demo"), "sub": "demo", "exp": time.Now().Add(time.Hour).Unix(),
+	}
+	if len(rule.GetAudiences()) > 0 {
+		all["aud"] = rule.GetAudiences()[0]
+	}
+	maps.Copy(all, claims)
+	payload, err := json.Marshal(all)
+	if err != nil {
+		return "", err
 	}
 	signed, err := i.signer.Sign(payload)
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
-	out, err := signed.CompactSerialize()
-	// Decode the payload again so that numeric claims have the JSON types that
-	// policies see.
-	return out, claims, errors.Join(err, json.Unmarshal(payload, &claims))
+	return signed.CompactSerialize()
 }

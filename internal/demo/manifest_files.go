@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
@@ -25,14 +26,17 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	if err != nil || len(paths) == 0 {
 		return defaults, nil, err
 	}
-	userFiles, err := readManifestPaths(paths)
+	userFiles, err := readManifestPaths(paths, o.Stdin)
 	if err != nil {
 		return nil, nil, err
+	}
+	for i := range userFiles {
+		userFiles[i].Namespace = o.Namespace
 	}
 	if userFiles, notes, err = skipUnrelatedManifestDirs(userFiles, defaults); err != nil {
 		return nil, nil, err
 	}
-	files, generated := manifests.AddDefaultManifests(userFiles, defaults)
+	files, generated := manifests.AddDefaultManifests(userFiles, defaults, o.waypoint)
 	for _, m := range generated {
 		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
@@ -50,7 +54,7 @@ func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifest
 		return userFiles, nil, nil
 	}
 	load := func(userFiles []manifests.File) (*manifests.Mesh, error) {
-		files, _ := manifests.AddDefaultManifests(userFiles, defaults)
+		files, _ := manifests.AddDefaultManifests(userFiles, defaults, manifests.Waypoint{})
 		return manifests.Load(files)
 	}
 	mesh, loadErr := load(userFiles)
@@ -80,9 +84,20 @@ func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifest
 
 // readManifestPaths returns all manifests in paths. A file that several paths
 // cover is read once.
-func readManifestPaths(paths []string) (all []manifests.File, err error) {
+func readManifestPaths(paths []string, stdin []byte) (all []manifests.File, err error) {
 	positions := map[string]int{}
 	for _, root := range paths {
+		if root == "-" {
+			data, err := manifest.DecodeText(stdin)
+			if err != nil {
+				return nil, fmt.Errorf("standard input: %w", err)
+			}
+			all = append(all, manifests.File{Name: "standard input", Data: data})
+			continue
+		}
+		if _, err := os.Stat(root); errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("%s: no such file or directory; pass a local path, or - for standard input", root)
+		}
 		files, err := manifests.ReadPath(root)
 		if err != nil {
 			return nil, err

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +27,7 @@ const (
 	clientSelectionHeader  = "X-Demo-As" // service account: name or namespace/name
 	serviceSelectionHeader = "X-Demo-To" // name or name.namespace, with optional :port
 	// claimsHeader holds JSON claims, which the demo signs and sends as a
-	// bearer token.
+	// token.
 	claimsHeader = "X-Demo-Claims"
 )
 
@@ -63,6 +64,7 @@ func newFrontend(s *runningDemo) (*frontend, error) {
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
 	e.server = &http.Server{Handler: e, ReadHeaderTimeout: time.Minute, Protocols: protocols}
+	e.server.DisableGeneralOptionsHandler = true
 	go func() { _ = e.server.Serve(l) }() // returns when close is called
 	return e, nil
 }
@@ -92,44 +94,43 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	service, port, err := findDestination(mesh, cmp.Or(r.Header.Get(serviceSelectionHeader), hostIfServiceName(r.Host)))
+	to := cmp.Or(r.Header.Get(serviceSelectionHeader), hostIfServiceName(r.Host))
+	service, port, err := findDestination(mesh, to)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	var claims map[string]any
+	target := r.RequestURI
+	if !strings.HasPrefix(target, "/") {
+		target = r.URL.RequestURI() // the client uses the demo as an HTTP proxy
+	}
+	x := &loggedRequest{
+		start: time.Now(), clientPod: clientPod, service: service, port: port, method: r.Method, uri: target,
+	}
 	if text := r.Header.Get(claimsHeader); text != "" {
-		var token string
-		if token, claims, err = e.env.tokenIssuer.signToken(mesh, text); err != nil {
+		rules := mesh.JWTRules(service)
+		if target, err = e.env.tokenIssuer.addToken(r.Header, target, rules, text); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		r.Header.Set("Authorization", "Bearer "+token)
-		r.Header.Del(claimsHeader)
+		x.signedToken = true
+		x.ignoredToken = len(rules) == 0
 	}
+	r.Header.Del(claimsHeader)
 	r.Header.Del(clientSelectionHeader)
 	r.Header.Del(serviceSelectionHeader)
 	if r.Header.Get("X-Request-Id") == "" {
 		r.Header.Set("X-Request-Id", newRequestID())
 	}
-	x := &loggedRequest{
-		start: time.Now(), clientPod: clientPod, service: service, port: port, method: r.Method,
-		uri:       r.URL.RequestURI(),
-		header:    r.Header.Clone(),
-		requestID: r.Header.Get("X-Request-Id"), jwtClaims: claims, host: fmt.Sprintf("%s:%d", service.Name, port),
-	}
-	if h := hostIfServiceName(r.Host); h != "" {
-		x.host = r.Host
-	}
+	x.requestID = r.Header.Get("X-Request-Id")
 	proxy := &httputil.ReverseProxy{
 		Transport: e.transportFor(clientPod, r.ProtoMajor == 2),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme = "http"
-			if at := service.Port(port); at != nil && at.Protocol == manifests.TLS {
-				p.Out.URL.Scheme = "https"
-			}
-			p.Out.URL.Host = netip.AddrPortFrom(service.VIP, port).String()
-			p.Out.Host = x.host
+			// ReverseProxy has removed headers and query parameters. A client in
+			// the mesh would send them.
+			p.Out.Header = p.In.Header.Clone()
+			p.Out.URL = requestURL(p.In.URL, target, service, port)
+			p.Out.Host = cmp.Or(hostIfServiceName(r.Host), hostHeader(to, service, port))
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			x.status, x.respondingPod = resp.StatusCode, resp.Header.Get(node.RespondingPodHeader)
@@ -143,8 +144,34 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, done := newContextForTunneledRequest(r)
 	defer done()
 	proxy.ServeHTTP(w, r.WithContext(ctx))
-	x.latency, x.activeMesh = time.Since(x.start), e.env.activeMesh.Load()
+	x.latency = time.Since(x.start)
 	e.env.requestLog.addRequest(x)
+}
+
+// requestURL returns the URL that sends target, the path and query of in,
+// verbatim to a port of s.
+func requestURL(in *url.URL, target string, s *manifests.Service, port uint16) *url.URL {
+	out := &url.URL{Scheme: "http", Host: netip.AddrPortFrom(s.VIP, port).String(), Path: in.Path, RawPath: in.RawPath}
+	if p := s.Port(port); p != nil && p.TLS {
+		out.Scheme = "https"
+	}
+	var path string
+	path, out.RawQuery, out.ForceQuery = strings.Cut(target, "?")
+	if !strings.HasPrefix(path, "//") { // in Opaque, that would start a host
+		out.Opaque = path
+	}
+	return out
+}
+
+// hostHeader returns the Host header of a client that calls a port of s by the
+// name in to, which may be empty. Clients omit the scheme's default port.
+func hostHeader(to string, s *manifests.Service, port uint16) string {
+	name, _, _ := strings.Cut(cmp.Or(to, s.Name), ":")
+	useTLS := s.Port(port) != nil && s.Port(port).TLS
+	if port == 80 && !useTLS || port == 443 && useTLS {
+		return name
+	}
+	return fmt.Sprintf("%s:%d", name, port)
 }
 
 // transportFor returns the transport for requests from clientPod. Each of its
@@ -205,7 +232,7 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 			return p, nil
 		case name == "" && p.ServiceAccount.Name == defaultClientAccount:
 			return p, nil
-		case first == nil && !serves[p.ServiceAccount]:
+		case first == nil && p.UsesHBONE && !serves[p.ServiceAccount]:
 			first = p
 		}
 	}

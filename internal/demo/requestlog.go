@@ -21,11 +21,9 @@ type loggedRequest struct {
 	service       *manifests.Service
 	port          uint16
 	method        string
-	host          string
 	uri           string
-	header        map[string][]string
-	jwtClaims     map[string]any  // claims of the token that the demo signed
-	activeMesh    *manifests.Mesh // the configuration that was active
+	signedToken   bool // the demo added a token
+	ignoredToken  bool // no RequestAuthentication verifies that token
 	requestID     string
 	status        int
 	respondingPod string // the pod that responded, if any
@@ -43,6 +41,11 @@ type accessLogEntry struct {
 	Route               string `json:"route"`
 	FailureReason       string `json:"failure"` // the reason, if the request failed
 	TroubleshootingHint string `json:"look_at"`
+	AuthzResult         string `json:"authz_result"`
+	AuthzReason         string `json:"authz_reason"`
+	Audited             any    `json:"audited"`
+	DryRunAllow         string `json:"dry_run_allow"` // the matching rule, if any
+	DryRunDeny          string `json:"dry_run_deny"`
 }
 
 // A requestLog joins two views of each demo request: the client's, and the
@@ -176,9 +179,7 @@ func (l *requestLog) subscribeToCompletedRequests() chan *loggedRequest {
 }
 
 // format returns the output line for x, followed by the indented explanation.
-// If the waypoint logged a failure, the failure's reason and hint replace the
-// explanation.
-func (x *loggedRequest) format(explanation string) string {
+func (x *loggedRequest) format() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.clientPod.ServiceAccount.Name, x.method,
 		x.service.Name, x.port, x.uri)
@@ -201,10 +202,7 @@ func (x *loggedRequest) format(explanation string) string {
 		}
 	}
 	fmt.Fprintf(&b, "  %s\n", x.latency.Round(10*time.Microsecond))
-	if x.logEntry.FailureReason != "" && x.logEntry.FailureReason != "-" {
-		explanation = x.logEntry.FailureReason + "\n" + x.logEntry.TroubleshootingHint
-	}
-	for line := range strings.Lines(explanation) {
+	for line := range strings.Lines(x.explain()) {
 		b.WriteString("          " + strings.TrimRight(line, "\n") + "\n")
 	}
 	return b.String()

@@ -3,6 +3,7 @@ package demo
 import (
 	"context"
 	"fmt"
+	"reflect"
 )
 
 // Run starts the demo and serves requests until ctx is canceled. It prints a
@@ -10,7 +11,7 @@ import (
 func Run(ctx context.Context, o Options) error {
 	files, notes, err := readManifests(o)
 	if err != nil {
-		return err
+		return InputError{err}
 	}
 	s, err := startEnvironment(ctx, o, files)
 	if err != nil {
@@ -19,6 +20,9 @@ func Run(ctx context.Context, o Options) error {
 	defer s.Close()
 	changed := make(chan struct{}, 1)
 	for _, path := range o.ManifestPaths {
+		if path == "-" {
+			continue
+		}
 		stop, err := watchManifests(path, changed)
 		if err != nil {
 			return err
@@ -39,11 +43,9 @@ func Run(ctx context.Context, o Options) error {
 			fmt.Fprintln(o.Out)
 			return nil
 		case x := <-seen:
-			explanation := ""
-			if x.err == nil {
-				explanation = explainDecision(x)
-			}
-			fmt.Fprint(o.Out, x.format(explanation))
+			fmt.Fprint(o.Out, x.format())
+		case text := <-s.warnings:
+			fmt.Fprintln(o.Out, "warning:", text)
 		case <-changed:
 			s.reload(ctx)
 		}
@@ -54,6 +56,10 @@ func Run(ctx context.Context, o Options) error {
 // the error and keeps the previous configuration.
 func (s *runningDemo) reload(ctx context.Context) {
 	files, notes, err := readManifests(s.opts)
+	if err == nil && reflect.DeepEqual(files, s.files) {
+		return // another file in the directory changed
+	}
+	s.files = files
 	if err == nil {
 		err = s.applyManifests(ctx, files)
 	}

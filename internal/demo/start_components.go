@@ -37,6 +37,11 @@ type Options struct {
 	// ManifestPaths lists manifest files or directories. Their manifests are
 	// added to the embedded ones, unless they describe a complete mesh.
 	ManifestPaths []string
+	// Stdin holds the manifests for the path "-".
+	Stdin []byte
+	// Namespace is used for the objects in ManifestPaths that specify none. The
+	// default is "default".
+	Namespace string
 	// GenerateTraffic replaces the embedded manifests with a small shop, and
 	// makes [Run] generate requests.
 	GenerateTraffic bool
@@ -66,7 +71,15 @@ type Options struct {
 	NewAdminDataSources func(
 		s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 	) admin.DataSources
+
+	waypoint manifests.Waypoint // set once the demo is running
 }
+
+// An InputError reports that the manifests are unreadable or invalid.
+type InputError struct{ error }
+
+// Unwrap returns the cause.
+func (e InputError) Unwrap() error { return e.error }
 
 // A runningDemo holds the running components of the demo: the control plane,
 // the CA, the waypoint, and the simulated client and destination nodes.
@@ -76,6 +89,7 @@ type runningDemo struct {
 	log        *slog.Logger
 	logFile    string
 	logLevel   slog.LevelVar // level of logFile, set through /logging
+	warnings   filterWarnings
 
 	ca              *ca.CA
 	tokenIssuer     *jwtIssuer
@@ -90,7 +104,7 @@ type runningDemo struct {
 	requestFrontend *frontend
 
 	mesh           atomic.Pointer[manifests.Mesh]
-	activeMesh     atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
+	files          []manifests.File // as last read, even if they were invalid
 	xdsResources   controlplane.Resources
 	xdsPublishTime time.Time     // when resources were published
 	ready          chan struct{} // closed once the waypoint is configured
@@ -103,6 +117,7 @@ type runningDemo struct {
 func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *runningDemo, err error) {
 	s = &runningDemo{
 		opts: o, waypointPodIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{}),
+		files: files, warnings: make(filterWarnings, 16),
 	}
 	defer func() {
 		if err != nil {
@@ -111,8 +126,9 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	}()
 	mesh, err := manifests.Load(files)
 	if err != nil {
-		return s, err
+		return s, InputError{err}
 	}
+	s.opts.waypoint = mesh.Waypoint
 	// Listen before the slow steps, so that early requests wait instead of
 	// failing.
 	if s.requestFrontend, err = newFrontend(s); err != nil {
@@ -289,7 +305,8 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	}
 	token := s.ca.NewToken(account.Principal())
 	s.waypointServer, err = waypoint.New(waypoint.Config{
-		Node: b.Node, IdentitySource: source, Secrets: store, Logger: s.log,
+		Node: b.Node, IdentitySource: source, Secrets: store,
+		Logger: slog.New(slog.NewMultiHandler(s.log.Handler(), s.warnings)),
 		XDS: xdsclient.Config{
 			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
 			RootCAs: func() (*x509.CertPool, error) { return s.ca.RootCertPool(), nil },

@@ -51,7 +51,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 			t.Error(err)
 		}
 		sendRequest(t, s, "GET", "/hello", nil)
-		if explanation := explainDecision(<-seen); !strings.Contains(explanation, "allowed by") {
+		if explanation := (<-seen).explain(); !strings.Contains(explanation, "allowed: ") {
 			t.Errorf("it is explained by %q", explanation)
 		}
 		s.Close()
@@ -178,7 +178,7 @@ func TestDefaultDestinationPrefersUserService(t *testing.T) {
 			Name: "own.yaml", Data: []byte(
 				"apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n"),
 		},
-	}, mustDefaultManifests(t))
+	}, mustDefaultManifests(t), manifests.Waypoint{})
 	mesh, err := manifests.Load(files)
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	meshrules "github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
@@ -46,8 +47,7 @@ func listRequestsToGenerate(m *manifests.Mesh) []generatedRequest {
 		}
 	}
 	for _, s := range m.Services {
-		if !s.BuiltIn && len(s.Ports) > 0 && s.Ports[0].Protocol != manifests.TCP &&
-			s.Ports[0].Protocol != manifests.TLS {
+		if !s.BuiltIn && len(s.Ports) > 0 && s.Ports[0].Protocol != meshrules.TCP {
 			plan = append(plan, generatedRequest{"", s.Name + "." + s.Namespace, "GET", "/hello", 5})
 		}
 	}

@@ -24,6 +24,7 @@ func manifestYAML(kind, id, spec string) string {
 		"Gateway": "gateway.networking.k8s.io/v1", "HTTPRoute": "gateway.networking.k8s.io/v1",
 		"VirtualService": "networking.istio.io/v1", "DestinationRule": "networking.istio.io/v1",
 		"GRPCRoute": "gateway.networking.k8s.io/v1", "TrafficExtension": "extensions.istio.io/v1alpha1",
+		"RequestAuthentication": "security.istio.io/v1", "EnvoyFilter": "networking.istio.io/v1alpha3",
 	}[kind]
 	namespace, name, _ := strings.Cut(id, "/")
 	return fmt.Sprintf("---\napiVersion: %s\nkind: %s\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n",
@@ -108,12 +109,13 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 		"namespace wildcard": {
 			directResponseYAML("default/v", "*.default.svc.cluster.local", 403), "helloworld", 403, "",
 		},
-		"full wildcard": {directResponseYAML("default/v", "*", 403), "helloworld", 403, ""},
+		"cluster wildcard": {directResponseYAML("default/v", "*.local", 403), "helloworld", 403, ""},
 		"wildcard from another namespace": {
 			directResponseYAML("other/v", "*.svc.cluster.local", 403), "helloworld", 200, "matches no Service",
 		},
 		"wildcard for another port": {
-			manifestYAML("VirtualService", "default/v", `hosts: ["*"], http: [{match: [{port: 1}], `+toHello+"}]"),
+			manifestYAML("VirtualService", "default/v",
+				`hosts: ["*.local"], http: [{match: [{port: 1}], `+toHello+"}]"),
 			"helloworld", 200, "",
 		},
 		"VirtualService from another namespace": {
@@ -122,7 +124,7 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 		},
 		"VirtualService next to an assumed waypoint": {
 			directResponseYAML("default/a", "z.b.svc.cluster.local", 204) + directResponseYAML("b/v", "z", 403),
-			"z", 403, "",
+			"z", 403, "default/a: skipped for Service b/z",
 		},
 		"VirtualService that is not exported": {
 			manifestYAML("VirtualService", "default/a", "hosts: [helloworld], exportTo: [x], http: [{"+toHello+"}]") +
@@ -131,7 +133,7 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 		},
 		"VirtualServices by name": {
 			directResponseYAML("default/b", hello, 204) + directResponseYAML("default/a", hello, 403),
-			"helloworld", 403, "",
+			"helloworld", 403, "default/b: the demo tries the rules of VirtualService default/a first",
 		},
 		"VirtualServices by age": {
 			directResponseYAML("default/a", hello, 204) +

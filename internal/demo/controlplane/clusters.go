@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -133,9 +134,9 @@ func internalAddress(listener, endpoint string) *corev3.Address {
 func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
 	var http *upstreamv3.HttpProtocolOptions
 	switch p.Protocol {
-	case manifests.HTTP2:
+	case mesh.HTTP2:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})}
-	case manifests.AutoDetectProtocol:
+	case mesh.Sniffed:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: useDownstreamProtocol()}
 	}
 	c := b.baseCluster(filterChainName(s, p.Number, kind), http)

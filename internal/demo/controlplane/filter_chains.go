@@ -12,6 +12,7 @@ import (
 	statsv1 "istio.io/api/envoy/extensions/stats"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -23,6 +24,7 @@ import (
 	corsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/cors/v3"
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
+	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	netfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
@@ -34,10 +36,13 @@ import (
 // httpChain returns the filter chain that serves port p of s as HTTP.
 func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := filterChainName(s, p.Number, "http")
-	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p),
-		slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"),
-			b.compilePolicies(s, false).HTTPFilters()), b.pluginFilters(s, "STATS", ""))
-	if p.Protocol == manifests.HTTP2 {
+	early := slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"),
+		b.compilePolicies(s, false).HTTPFilters())
+	if p.GRPCWeb {
+		early = append(early, b.httpFilter("envoy.filters.http.grpc_web", &grpcwebv3.GrpcWeb{}))
+	}
+	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p), early, b.pluginFilters(s, "STATS", ""))
+	if p.Protocol == mesh.HTTP2 {
 		m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{}
 	}
 	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
@@ -148,7 +153,12 @@ var accessLogFields = map[string]any{
 	"target":   "%DOWNSTREAM_LOCAL_ADDRESS%",
 	"upstream": "%UPSTREAM_HOST%", "cluster": "%UPSTREAM_CLUSTER%", "closed": "%CONNECTION_TERMINATION_DETAILS%",
 	"duration": "%DURATION%", "failure": "%DYNAMIC_METADATA(failure:reason)%",
-	"look_at": "%DYNAMIC_METADATA(failure:look_at)%",
+	"look_at":       "%DYNAMIC_METADATA(failure:look_at)%",
+	"authz_result":  "%DYNAMIC_METADATA(authz:result)%",
+	"authz_reason":  "%DYNAMIC_METADATA(authz:reason)%",
+	"audited":       "%DYNAMIC_METADATA(envoy.common:access_log_hint)%",
+	"dry_run_allow": "%DYNAMIC_METADATA(envoy.filters.http.rbac:istio_dry_run_allow_shadow_effective_policy_id)%",
+	"dry_run_deny":  "%DYNAMIC_METADATA(envoy.filters.http.rbac:istio_dry_run_deny_shadow_effective_policy_id)%",
 }
 
 func (b *xdsBuilder) accessLog() []*accesslogv3.AccessLog {

@@ -131,6 +131,9 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 	}
 	byIP := &xdsmatcherv3.IPMatcher{}
 	for _, s := range b.mesh.Services {
+		if len(s.Ports) == 0 {
+			continue // an empty matcher is invalid
+		}
 		ports := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 		for i := range s.Ports {
 			p := &s.Ports[i]

@@ -22,15 +22,11 @@ import (
 // each plugin's configuration as a separate resource, whereas the demo inlines
 // it.
 func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
-	var list []manifests.Plugin
-	for _, p := range b.mesh.Plugins {
-		if slices.Contains(phases, p.Phase) && p.AppliesTo(s) {
-			list = append(list, p)
-		}
-	}
+	list := slices.DeleteFunc(b.mesh.PluginsFor(s), func(p manifests.Plugin) bool {
+		return !slices.Contains(phases, p.Phase)
+	})
 	slices.SortStableFunc(list, func(p, q manifests.Plugin) int {
-		return cmp.Or(cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase)),
-			cmp.Compare(q.Priority, p.Priority))
+		return cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase))
 	})
 	for _, p := range list {
 		if p.URL == "" {

@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -27,7 +29,8 @@ type Options struct {
 	// receives the spans of all requests. If empty, no tracing provider is
 	// configured.
 	TraceCollectorAddr string
-	// JWKS is the JSON Web Key Set that is used for every JWT issuer.
+	// JWKS is the JSON Web Key Set that every JWT issuer trusts, in addition
+	// to the keys in its rule. A jwksUri is not fetched.
 	JWKS string
 	// IstioVersion is the Istio release whose policy filters are generated. The
 	// zero value means the latest supported release.
@@ -55,10 +58,10 @@ type xdsBuilder struct {
 	err  error
 }
 
-// Build returns the xDS resources for mesh. An error names the manifest object
+// Build returns the xDS resources for m. An error names the manifest object
 // that caused it.
-func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
-	b := &xdsBuilder{mesh: mesh, opts: o}
+func Build(m *manifests.Mesh, o Options) (Resources, error) {
+	b := &xdsBuilder{mesh: m, opts: o}
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
 		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
@@ -72,17 +75,17 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	}
 	add := func(s *manifests.Service, p *manifests.Port, kind, subset string, pods []*manifests.Pod) {
 		c := b.inboundVIPCluster(s, p, path.Join(kind, subset))
-		b.applyTrafficPolicy(c, mesh.TrafficPolicy(s, p.Number, subset))
+		b.applyTrafficPolicy(c, s.TrafficPolicy(p.Number, subset))
 		clusters = append(clusters, c)
 		out.add(xdsclient.TypeEndpoint, c.GetName(), b.loadAssignment(c.GetName(), pods, p))
 	}
-	for _, s := range upstreamServices(mesh) {
+	for _, s := range upstreamServices(m) {
 		for i := range s.Ports {
 			for _, kind := range filterChainProtocols(&s.Ports[i]) {
-				add(s, &s.Ports[i], kind, "", mesh.Endpoints(s))
-				for _, subset := range mesh.Subsets(s) {
+				add(s, &s.Ports[i], kind, "", m.Endpoints(s))
+				for _, subset := range s.Subsets() {
 					add(s, &s.Ports[i], kind, subset.GetName(),
-						manifests.SelectPods(mesh.Endpoints(s), subset.GetLabels()))
+						manifests.SelectPods(m.Endpoints(s), subset.GetLabels()))
 				}
 			}
 		}
@@ -90,7 +93,7 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	for _, c := range clusters {
 		out.add(xdsclient.TypeCluster, c.GetName(), c)
 	}
-	for _, p := range mesh.Pods {
+	for _, p := range m.Pods {
 		out.add(xdsclient.TypeWorkload, workloadUID(p), workloadResource(p))
 	}
 	return out, b.err
@@ -98,15 +101,11 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 
 // upstreamServices returns the Services that need clusters: those that use the
 // waypoint, and the backends of its routes.
-func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
-	services := slices.Clone(mesh.Services)
-	for _, route := range mesh.Routes {
-		for _, rule := range route.Rules {
-			for _, backend := range rule.Backends {
-				if s := mesh.RouteBackend(backend); s != nil && !slices.Contains(services, s) {
-					services = append(services, s)
-				}
-			}
+func upstreamServices(m *manifests.Mesh) []*manifests.Service {
+	services := slices.Clone(m.Services)
+	for _, s := range m.Backends() {
+		if !slices.Contains(services, s) {
+			services = append(services, s)
 		}
 	}
 	return services
@@ -116,9 +115,9 @@ func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
 // "tcp", or both if the port's protocol is detected at run time.
 func filterChainProtocols(p *manifests.Port) []string {
 	switch p.Protocol {
-	case manifests.HTTP, manifests.HTTP2:
+	case mesh.HTTP, mesh.HTTP2:
 		return []string{"http"}
-	case manifests.TCP, manifests.TLS:
+	case mesh.TCP:
 		return []string{"tcp"}
 	}
 	return []string{"tcp", "http"}
@@ -127,20 +126,23 @@ func filterChainProtocols(p *manifests.Port) []string {
 // filterChainName returns the name that a Service port's filter chain, cluster,
 // endpoints and route configuration all share.
 func filterChainName(s *manifests.Service, port uint16, kind string) string {
-	return fmt.Sprintf("inbound-vip|%d|%s|%s", port, kind, s.Host())
+	return clusterName(s.Host(), port, kind)
+}
+
+func clusterName(host string, port uint16, kind string) string {
+	return fmt.Sprintf("inbound-vip|%d|%s|%s", port, kind, host)
 }
 
 // policyTarget returns the policy target for traffic to s. If s is nil, it
 // returns the target for traffic addressed directly to workloads.
 func (b *xdsBuilder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
-	t := istio.Target{
-		Gateway: istio.Object{Namespace: b.mesh.Waypoint.Namespace, Name: b.mesh.Waypoint.Name}, TCP: tcp,
-		Version: b.opts.IstioVersion,
-	}
+	t := b.mesh.Target()
 	if s != nil {
-		t.Objects = []istio.Object{{Kind: "Service", Namespace: s.Namespace, Name: s.Name}}
+		t = b.mesh.Target(s)
 	}
-	return t
+	t.TCP = tcp
+	t.Version = b.opts.IstioVersion
+	return *t
 }
 
 // jwtFilters returns the JWT authentication filter for s. It returns nil if no
@@ -150,7 +152,8 @@ func (b *xdsBuilder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	for _, a := range b.mesh.RequestAuthentications {
 		a.Spec = proto.CloneOf(a.Spec)
 		for _, r := range a.Spec.GetJwtRules() {
-			r.Jwks, r.JwksUri = b.opts.JWKS, ""
+			r.Jwks = mergeKeys(b.opts.JWKS, r.GetJwks())
+			r.JwksUri = ""
 		}
 		objects = append(objects, a)
 	}
@@ -163,6 +166,22 @@ func (b *xdsBuilder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 		return []*hcmv3.HttpFilter{f}
 	}
 	return nil
+}
+
+// mergeKeys returns a JSON Web Key Set with the keys of all the given ones.
+func mergeKeys(sets ...string) string {
+	type keySet struct {
+		Keys []json.RawMessage `json:"keys"`
+	}
+	var all keySet
+	for _, text := range sets {
+		var one keySet
+		if json.Unmarshal([]byte(text), &one) == nil {
+			all.Keys = append(all.Keys, one.Keys...)
+		}
+	}
+	text, _ := json.Marshal(all) // the keys are valid JSON
+	return string(text)
 }
 
 // compilePolicies compiles the AuthorizationPolicies that apply to HTTP or TCP

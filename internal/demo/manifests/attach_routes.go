@@ -2,118 +2,138 @@ package manifests
 
 import (
 	"cmp"
-	"encoding/json"
 	"slices"
-	"strings"
-	"time"
+
+	networkingv1 "istio.io/api/networking/v1alpha3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// attachRoutes determines the Services that each VirtualService applies to, and
-// sorts the routes in the order in which istiod concatenates their rules.
+// attachRoutes determines the Services that each route applies to, and sorts
+// the routes by age.
 func (r *meshReader) attachRoutes() {
 	for _, route := range r.mesh.Routes {
-		if route.IsVirtualService {
-			r.attachVirtualService(route)
-		}
-		route.created = creationTime(route.sourceManifest)
+		r.attachRoute(route)
 	}
-	slices.SortStableFunc(r.mesh.Routes, func(a, b *Route) int {
-		return cmp.Or(cmp.Compare(r.routePrecedence(a), r.routePrecedence(b)), a.created.Compare(b.created),
-			cmp.Compare(a.tieBreakName(), b.tieBreakName()), cmp.Compare(a.Namespace, b.Namespace))
-	})
+	slices.SortStableFunc(r.mesh.Routes, func(a, b *Route) int { return cmp.Compare(a.Created, b.Created) })
+	for _, route := range r.mesh.Routes {
+		r.checkParents(route)
+		r.checkBackends(route)
+	}
+	for _, s := range r.mesh.Services {
+		for _, p := range s.Ports {
+			r.checkRouteOrder(s, p.Number)
+		}
+	}
 }
 
-// attachVirtualService determines the Services to which the VirtualService
-// route applies. It adds the Services that match a wildcard host to
-// route.Parents, and removes the Services for which istiod would ignore the
-// VirtualService.
-func (r *meshReader) attachVirtualService(route *Route) {
-	waypoint := r.mesh.Waypoint.Namespace
-	// A waypoint that the manifests do not define may really be in the
-	// Service's namespace.
-	isExported := func(namespace string) bool {
-		return route.isExportedTo(waypoint) || r.userManifestsLackWaypoint && route.isExportedTo(namespace)
+// checkRouteOrder warns if the order of the routes for a port of s depends on
+// the order in which they are applied.
+func (r *meshReader) checkRouteOrder(s *Service, port uint16) {
+	var previous *Route
+	for _, g := range r.mesh.RouteGroups(s, port) {
+		route := g.routes[0]
+		if len(g.Rules) == 0 {
+			continue
+		}
+		if previous != nil && previous != route && previous.Created == notApplied &&
+			r.mesh.routeRank(previous, s) == r.mesh.routeRank(route, s) {
+			r.warnf(route.source, "the demo tries the rules of %s first, but a cluster may not, because it prefers "+
+				"the older object", previous.source)
+		}
+		previous = route
 	}
-	isInScope := func(namespace string) bool { return route.Namespace == namespace || route.Namespace == waypoint }
-	route.Parents = slices.DeleteFunc(route.Parents, func(p RouteParent) bool {
+}
+
+// attachRoute adds the Services that match a wildcard host to route.Parents,
+// and removes the Services for which istiod would ignore the route.
+func (r *meshReader) attachRoute(route *Route) {
+	waypoint := r.mesh.Waypoint.Namespace
+	inScope := func(namespace string) bool { return route.Namespace == namespace || route.Namespace == waypoint }
+	exported := func(namespace string) bool { return r.mesh.isVisible(route.exportTo, route.Namespace, namespace) }
+	route.Parents = slices.DeleteFunc(route.Parents, func(p mesh.Parent) bool {
 		switch {
-		case !isInScope(p.Namespace):
-			r.warnf(route.sourceManifest,
-				"skipped for Service %s/%s because it is not in the namespace of the Service or "+
-					"of the waypoint", p.Namespace, p.Name)
-		case !isExported(p.Namespace):
-			r.warnf(route.sourceManifest,
-				"skipped because spec.exportTo does not include the waypoint's namespace, %s", waypoint)
+		case !inScope(p.Namespace):
+			r.warnf(route.source, "skipped for Service %s/%s because it is not in the namespace of the Service or "+
+				"of the waypoint", p.Namespace, p.Name)
+		case !exported(p.Namespace):
+			r.warnf(route.source, notExportedMessage, waypoint)
 		default:
 			return false
 		}
 		return true
 	})
-	for _, suffix := range route.wildcardHostSuffixes {
+	for _, host := range route.wildcards {
 		before := len(route.Parents)
 		for _, s := range r.mesh.Services {
-			if strings.HasSuffix(s.Host(), suffix) && isInScope(s.Namespace) && isExported(s.Namespace) {
-				route.Parents = append(route.Parents, RouteParent{Namespace: s.Namespace, Name: s.Name})
+			if mesh.MatchesHost(host, s.Host()) && inScope(s.Namespace) && exported(s.Namespace) {
+				route.Parents = append(route.Parents, mesh.Parent{Namespace: s.Namespace, Name: s.Name})
 			}
 		}
 		if len(route.Parents) == before {
-			r.warnf(route.sourceManifest,
-				"skipped for the host %q, which matches no Service that it can apply to", "*"+suffix)
+			r.warnf(route.source, "skipped for the host %q, which matches no Service that it can apply to", host)
 		}
 	}
 }
 
-// isExportedTo reports whether the route is visible in namespace.
-func (r *Route) isExportedTo(namespace string) bool {
-	return len(r.exportTo) == 0 || slices.ContainsFunc(r.exportTo, func(to string) bool {
-		return to == "*" || to == namespace || to == "." && r.Namespace == namespace
+const notExportedMessage = "skipped because spec.exportTo does not include the waypoint's namespace, %s"
+
+// isVisible reports whether the waypoint of a Service in serviceNamespace sees
+// an object in namespace that has the given exportTo.
+func (m *Mesh) isVisible(exportTo []string, namespace, serviceNamespace string) bool {
+	return len(exportTo) == 0 || slices.ContainsFunc(exportTo, func(to string) bool {
+		if to == "." {
+			to = namespace
+		}
+		// A waypoint that the manifests do not define may really be in the
+		// Service's namespace.
+		return to == "*" || to == m.Waypoint.Namespace || m.assumedWaypoint && to == serviceNamespace
 	})
 }
 
-// routePrecedence returns a rank for sorting routes in the same order as
-// istiod. Routes with a lower rank are matched first. The rank depends on the
-// route's namespace and its exportTo setting, and has priority over other sort
-// criteria.
-func (r *meshReader) routePrecedence(route *Route) int {
-	isLocal := route.Namespace == r.mesh.Waypoint.Namespace
-	isPublic := len(route.exportTo) == 0 || slices.Contains(route.exportTo, "*")
-	switch {
-	case r.userManifestsLackWaypoint &&
-		slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace != route.Namespace }) &&
-		!slices.ContainsFunc(route.Parents, func(p RouteParent) bool { return p.Namespace == route.Namespace }):
-		// The route applies only because of where the demo put the waypoint, so
-		// it must not hide the Service's own routes.
-		return 4
-	case !isPublic && isLocal:
-		return 0
-	case !isPublic:
-		return 1
-	case !route.IsVirtualService && (isLocal || r.userManifestsLackWaypoint):
-		return 2
+// checkParents warns about the Services and ports on which route has no effect.
+// As in a cluster, these are not errors.
+func (r *meshReader) checkParents(route *Route) {
+	for _, p := range route.Parents {
+		switch s := r.mesh.Service(p.Namespace, p.Name); {
+		case s == nil:
+			r.warnf(route.source, "has no effect on Service %s/%s, which does not exist or does not use the waypoint",
+				p.Namespace, p.Name)
+		case p.Port != 0 && s.Port(p.Port) == nil:
+			r.warnf(route.source, "has no effect on Service %s/%s, which has no port %d", p.Namespace, p.Name, p.Port)
+		case r.mesh.assumedWaypoint && route.Namespace != p.Namespace:
+			r.warnf(route.source,
+				"in a cluster, it applies to Service %s/%s only if the waypoint is in the namespace %s",
+				p.Namespace, p.Name, route.Namespace)
+		}
+		for _, other := range r.mesh.Routes {
+			if route.source.Kind == "GRPCRoute" && other.source.Kind == "HTTPRoute" &&
+				slices.Contains(other.Parents, p) {
+				r.warnf(route.source, "the demo merges it with %s, but a cluster may use only one of them",
+					other.source)
+			}
+		}
 	}
-	return 3
 }
 
-// tieBreakName returns the string by which istiod sorts routes that have the
-// same creation time. For a VirtualService, it is the name. For an HTTPRoute,
-// it is "namespace~name", because istiod converts the HTTPRoute to a
-// VirtualService whose name is derived from the namespace.
-func (r *Route) tieBreakName() string {
-	if r.IsVirtualService {
-		return r.Name
+// checkBackends warns about the Services, ports and subsets that route refers
+// to and that do not exist.
+func (r *meshReader) checkBackends(route *Route) {
+	for _, to := range route.destinations() {
+		name := to.GetHost()
+		if short, _, ok := mesh.SplitServiceHost(name); ok {
+			name = short
+		}
+		port := uint16(to.GetPort().GetNumber())
+		isSubset := func(subset *networkingv1.Subset) bool { return subset.GetName() == to.GetSubset() }
+		switch s := r.mesh.ServiceForHost(to.GetHost()); {
+		case s == nil:
+			r.warnf(route.source, "requests for the backend %s fail because it is not a Service in the manifests", name)
+		case port != 0 && s.Port(port) == nil:
+			r.warnf(route.source, "requests for the backend %s fail because it has no port %d", name, port)
+		case to.GetSubset() != "" && !slices.ContainsFunc(s.Subsets(), isSubset):
+			r.warnf(route.source, "requests for the subset %s of %s fail because no DestinationRule defines it",
+				to.GetSubset(), name)
+		}
 	}
-	return r.Namespace + "~" + r.Name
-}
-
-// creationTime returns the creationTimestamp of the Kubernetes object d. An
-// object without one has not been applied yet and must sort as the newest, so
-// it gets a time in the far future.
-func creationTime(d *manifestDocument) time.Time {
-	var object struct {
-		Metadata struct{ CreationTimestamp time.Time }
-	}
-	if json.Unmarshal(d.JSON(), &object) != nil || object.Metadata.CreationTimestamp.IsZero() {
-		return time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
-	}
-	return object.Metadata.CreationTimestamp
 }

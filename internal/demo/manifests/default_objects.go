@@ -1,6 +1,7 @@
 package manifests
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // objectRef names a Service or Gateway that the manifests refer to.
@@ -20,8 +22,15 @@ type objectRef struct {
 // partialKubeObject has the fields that [manifestIndex] reads from a Kubernetes
 // object of any kind. Decoding errors are ignored, because [Load] reports them.
 type partialKubeObject struct {
-	Metadata struct{ Labels map[string]string }
-	Spec     struct {
+	Metadata struct {
+		Namespace, CreationTimestamp string
+		Labels, Annotations          map[string]string
+	}
+	Status struct {
+		PodIP      string
+		Conditions []struct{ Type, Status string }
+	}
+	Spec struct {
 		GatewayClassName string
 		Host             string
 		Hosts, Gateways  []string
@@ -31,8 +40,12 @@ type partialKubeObject struct {
 		TargetRef        objectRef
 		TargetRefs       []objectRef
 		Template         struct {
-			Metadata struct{ Labels map[string]string }
+			Metadata struct{ Labels, Annotations map[string]string }
 		}
+		Listeners []struct {
+			AllowedRoutes struct{ Namespaces mesh.AllowedRoutes }
+		}
+		Infrastructure struct{ ParametersRef any }
 	}
 }
 
@@ -69,7 +82,10 @@ type manifestIndex struct {
 //
 // Services, pods and service accounts that userFiles refers to but does not
 // define are created automatically. The result generated describes them.
-func AddDefaultManifests(userFiles, defaults []File) (all []File, generated []string) {
+//
+// If the demo is running, pass its waypoint as running, so that a generated
+// waypoint keeps its name.
+func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
 		labelsOfSubsetsByService: map[string][]map[string]string{},
@@ -86,16 +102,17 @@ func AddDefaultManifests(userFiles, defaults []File) (all []File, generated []st
 		return userFiles, nil
 	}
 	hasPolicy := o.definedObjects["AuthorizationPolicy"]
+	guessed := o.guessWaypoint(resources)
 	var text strings.Builder
 	for _, r := range readValidResources(defaults) {
 		switch {
 		case r.Kind == "Gateway" && !o.hasWaypoint:
-			w := o.chooseWaypointName(Waypoint{r.Namespace, r.Name})
+			w := o.chooseWaypointName(cmp.Or(running, guessed, Waypoint{r.Namespace, r.Name}))
 			fmt.Fprintf(&text, waypointTemplate, w.Name, w.Namespace)
 		case r.Kind == "Gateway", r.Kind == "AuthorizationPolicy" && hasPolicy, o.definedObjects[r.String()]:
 		default:
 			o.recordDefinition(r)
-			fmt.Fprintf(&text, "\n--- %s\n", r.JSON())
+			fmt.Fprintf(&text, "\n--- %s\n", withNamespace(r))
 		}
 	}
 	return append(slices.Clone(userFiles),
@@ -104,11 +121,20 @@ func AddDefaultManifests(userFiles, defaults []File) (all []File, generated []st
 	), o.generatedObjectDescriptions
 }
 
+// withNamespace returns the JSON of a built-in object with an explicit
+// namespace, so that the namespace of the user's files does not apply to it.
+func withNamespace(r *manifest.UndecodedResource) []byte {
+	if r.Kind == "Namespace" || decodePartialObject(r).Metadata.Namespace != "" {
+		return r.JSON()
+	}
+	return bytes.Replace(r.JSON(), []byte(`"metadata":{`), []byte(`"metadata":{"namespace":"default",`), 1)
+}
+
 func readValidResources(files []File) []*manifest.UndecodedResource {
 	var all []*manifest.UndecodedResource
 	for _, f := range files {
 		// Load reports errors.
-		resources, _ := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
+		resources, _ := f.resources()
 		all = append(all, resources...)
 	}
 	return all
@@ -172,7 +198,7 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 			o.policyPodSelectors = append(o.policyPodSelectors,
 				namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
-	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
+	case "RequestAuthentication", "WasmPlugin", "TrafficExtension", "EnvoyFilter":
 	default:
 		return
 	}
@@ -205,7 +231,7 @@ func (o *manifestIndex) collectFieldReferences(value any, field, namespace strin
 			port, _ := value["port"].(map[string]any)
 			number, _ := port["number"].(float64)
 			o.addHost(host, namespace, uint16(number))
-		case "pluginConfig", "headers":
+		case "pluginConfig", "headers", "configPatches":
 			// These have arbitrary keys.
 		default:
 			for _, name := range slices.Sorted(maps.Keys(value)) {
@@ -237,6 +263,37 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 	case ref.Kind == "Service", ref.Kind == "" && field == "backendRefs":
 		o.referencedServices = append(o.referencedServices, ref)
 	}
+}
+
+// guessWaypoint returns the waypoint that the user's objects would have in a
+// cluster: one whose identity a policy names, or else the one that istioctl
+// creates in the namespace of the first Service. The result is zero if nothing
+// points to a namespace.
+func (o *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) Waypoint {
+	for _, a := range o.referencedServiceAccounts {
+		if strings.Contains(a.Name, "waypoint") && a.IsValid() {
+			return Waypoint(a)
+		}
+	}
+	var namespaces []string
+	for _, r := range resources {
+		if r.Kind == "Service" {
+			namespaces = append(namespaces, r.Namespace)
+		}
+	}
+	for _, s := range o.referencedServices {
+		namespaces = append(namespaces, s.Namespace)
+	}
+	for _, s := range o.policyPodSelectors {
+		namespaces = append(namespaces, s.namespace)
+	}
+	for _, namespace := range namespaces {
+		isIn := func(r *manifest.UndecodedResource) bool { return r.Namespace == namespace }
+		if namespace != rootNamespace && slices.ContainsFunc(resources, isIn) {
+			return Waypoint{namespace, "waypoint"}
+		}
+	}
+	return Waypoint{}
 }
 
 // chooseWaypointName returns the namespace and name for the waypoint that the
@@ -293,7 +350,7 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 	for _, s := range o.policyPodSelectors {
 		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
 		if name != "" && !slices.ContainsFunc(o.pods, func(p namespacedPodLabels) bool {
-			return p.namespace == s.namespace && matchesSelector(s.labels, p.labels)
+			return p.namespace == s.namespace && mesh.Selects(s.labels, p.labels)
 		}) {
 			o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: s.namespace})
 			selectorLabels[serviceKey(s.namespace, name)] = s.labels

@@ -3,14 +3,18 @@ package manifests
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	networkingv1 "istio.io/api/networking/v1alpha3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// A DestinationRule holds the traffic policy and the subsets of a Service.
-type DestinationRule struct {
-	Namespace, Service string
-	Spec               *networkingv1.DestinationRule
+// A destinationRule holds the traffic policy and the subsets of a Service.
+type destinationRule struct {
+	source *manifestDocument
+	host   string // fully qualified
+	spec   *networkingv1.DestinationRule
 }
 
 // A TrafficPolicy is the part of Istio's traffic policy that the demo
@@ -31,11 +35,14 @@ type policySettings interface {
 }
 
 // Subsets returns the subsets of s.
-func (m *Mesh) Subsets(s *Service) []*networkingv1.Subset {
+func (s *Service) Subsets() []*networkingv1.Subset {
 	var all []*networkingv1.Subset
-	for _, rule := range m.DestinationRules {
-		if rule.Namespace == s.Namespace && rule.Service == s.Name {
-			all = append(all, rule.Spec.GetSubsets()...)
+	for _, rule := range s.rules {
+		for _, subset := range rule.spec.GetSubsets() {
+			sameName := func(old *networkingv1.Subset) bool { return old.GetName() == subset.GetName() }
+			if !slices.ContainsFunc(all, sameName) {
+				all = append(all, subset)
+			}
 		}
 	}
 	return all
@@ -45,14 +52,12 @@ func (m *Mesh) Subsets(s *Service) []*networkingv1.Subset {
 // subset of the Service s. The subset may be empty. As in Istio, port-level
 // settings replace the enclosing policy entirely, whereas a subset's policy
 // overrides only the settings that it specifies.
-func (m *Mesh) TrafficPolicy(s *Service, port uint16, subset string) TrafficPolicy {
+func (s *Service) TrafficPolicy(port uint16, subset string) TrafficPolicy {
 	var base, override *networkingv1.TrafficPolicy
-	for _, rule := range m.DestinationRules {
-		if rule.Namespace == s.Namespace && rule.Service == s.Name {
-			base = cmp.Or(base, rule.Spec.GetTrafficPolicy())
-		}
+	for _, rule := range s.rules {
+		base = cmp.Or(base, rule.spec.GetTrafficPolicy())
 	}
-	for _, candidate := range m.Subsets(s) {
+	for _, candidate := range s.Subsets() {
 		if candidate.GetName() == subset {
 			override = cmp.Or(override, candidate.GetTrafficPolicy())
 		}
@@ -79,6 +84,9 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 	if err := d.DecodeProtoSpec(spec); err != nil {
 		return err
 	}
+	if err := validateDestinationRule(d, spec); err != nil {
+		return err
+	}
 	namespace, name, ok := r.parseHost(d, spec.GetHost())
 	switch {
 	case !ok:
@@ -93,8 +101,49 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 	for i, subset := range spec.GetSubsets() {
 		r.checkTrafficPolicy(d, fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy())
 	}
-	r.mesh.DestinationRules = append(r.mesh.DestinationRules, DestinationRule{namespace, name, spec})
+	r.destinationRules = append(r.destinationRules, &destinationRule{d, mesh.ServiceHost(namespace, name), spec})
 	return nil
+}
+
+// attachDestinationRules gives each Service the rules from the first namespace
+// that has any: the waypoint's, the Service's own, or the root namespace.
+func (r *meshReader) attachDestinationRules() {
+	slices.SortFunc(r.destinationRules, func(a, b *destinationRule) int { return compareAge(a.source, b.source) })
+	waypoint := r.mesh.Waypoint.Namespace
+	for _, rule := range r.destinationRules {
+		d, s := rule.source, r.mesh.ServiceForHost(rule.host)
+		if s == nil {
+			r.warnf(d, "skipped because the host %q is not a Service", rule.spec.GetHost())
+			continue
+		}
+		order := []string{waypoint, s.Namespace, rootNamespace}
+		if r.mesh.assumedWaypoint {
+			order = order[1:]
+		}
+		rank := func(rule *destinationRule) int { return slices.Index(order, rule.source.Namespace) }
+		switch {
+		case rank(rule) < 0:
+			r.warnf(d, "skipped because it is not in the namespace of the Service or of the waypoint, or in %s",
+				rootNamespace)
+		case !r.mesh.isVisible(rule.spec.GetExportTo(), d.Namespace, s.Namespace):
+			r.warnf(d, notExportedMessage, waypoint)
+		case len(s.rules) == 0:
+			s.rules = []*destinationRule{rule}
+		case rank(rule) > rank(s.rules[0]):
+			r.warnf(d, "skipped because %s takes precedence", s.rules[0].source)
+		case rank(rule) < rank(s.rules[0]):
+			for _, hidden := range s.rules {
+				r.warnf(hidden.source, "skipped because %s takes precedence", d)
+			}
+			s.rules = []*destinationRule{rule}
+		default:
+			if !slices.Equal(rule.spec.GetExportTo(), s.rules[0].spec.GetExportTo()) {
+				r.warnf(d, "the demo merges it with %s, but a cluster may not, because spec.exportTo differs",
+					s.rules[0].source)
+			}
+			s.rules = append(s.rules, rule)
+		}
+	}
 }
 
 // checkTrafficPolicy warns about the settings that the demo does not simulate.

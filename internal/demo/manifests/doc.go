@@ -8,6 +8,9 @@
 // [Mesh.Warnings], unless skipping it could change which requests are allowed.
 // In that case it is an error.
 //
-// Addresses are derived from object names, so they stay the same across
-// reloads.
+// Istio's rules for labels, ports and routes come from package authz/x/mesh, and
+// those for attaching policies and plugins from package authz/istio.
+//
+// Addresses that the manifests do not specify are derived from object names, so
+// they stay the same across reloads.
 package manifests

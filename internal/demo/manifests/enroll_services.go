@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-)
 
-const useWaypointLabel = "istio.io/use-waypoint"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
 
 // recordPolicyTargets records the Gateways and Services that d targets, if d is
 // a policy or an extension.
@@ -27,17 +27,16 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 	}
 }
 
-// waypointFromUseWaypointLabel returns the waypoint named by the
-// istio.io/use-waypoint label of the Service s, or else by that label on its
-// Namespace. The returned name is empty if neither has the label. The label on
-// a Namespace from the demo's default manifests is ignored if those manifests
-// only supplement the user's.
-func (r *meshReader) waypointFromUseWaypointLabel(s serviceWithSourceManifest) Waypoint {
-	labels := s.sourceManifest.Labels
-	if _, ok := labels[useWaypointLabel]; !ok && !r.builtInNamespaces[s.Namespace] {
-		labels = r.labelsByNamespace[s.Namespace]
+// labeledWaypoint returns the waypoint that the labels of s or of its Namespace
+// select. The name is empty if there is none, and optOut is true if a label
+// says so. The labels of a built-in Namespace are ignored.
+func (r *meshReader) labeledWaypoint(s serviceWithSourceManifest) (w Waypoint, optOut bool) {
+	own, inherited := s.sourceManifest.Labels, r.labelsByNamespace[s.Namespace]
+	if r.builtInNamespaces[s.Namespace] {
+		inherited = nil
 	}
-	return Waypoint{cmp.Or(labels[useWaypointLabel+"-namespace"], s.Namespace), labels[useWaypointLabel]}
+	w.Namespace, w.Name = mesh.Waypoint(s.Namespace, own, inherited)
+	return w, w.Name == "" && cmp.Or(own[mesh.LabelUseWaypoint], inherited[mesh.LabelUseWaypoint]) != ""
 }
 
 // findAlternativeWaypoint guesses whether the unlabeled Service s is meant to
@@ -68,13 +67,13 @@ func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".
 	enrollAll := r.usesBuiltInManifests || !slices.ContainsFunc(r.services, func(s serviceWithSourceManifest) bool {
-		name := r.waypointFromUseWaypointLabel(s).Name
-		return name != "" && name != "none"
+		w, _ := r.labeledWaypoint(s)
+		return w.Name != ""
 	})
 	if enrollAll && !r.usesBuiltInManifests {
 		r.warnings.add("Gateway "+r.mesh.Waypoint.String(),
 			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
-			useWaypointLabel)
+			mesh.LabelUseWaypoint)
 	}
 	var excluded []string
 	exclude := func(s serviceWithSourceManifest, verb string, other Waypoint) {
@@ -83,16 +82,21 @@ func (r *meshReader) enrollServices() error {
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
 		if forServices, defined := r.gatewayServesServices[other]; forServices ||
-			!defined && r.userManifestsLackWaypoint {
+			!defined && r.mesh.assumedWaypoint {
 			r.otherWaypointUsedByService = cmp.Or(r.otherWaypointUsedByService, other)
 		}
 	}
 	for _, s := range r.services {
 		list := &r.mesh.ServicesWithoutWaypoint
-		switch w := r.waypointFromUseWaypointLabel(s); {
+		switch w, optOut := r.labeledWaypoint(s); {
 		case w == r.mesh.Waypoint:
 			list = &r.mesh.Services
-		case w.Name == "none", w.Name == "" && !enrollAll:
+			if !r.mesh.assumedWaypoint &&
+				!r.allowedRoutes.Allows(w.Namespace, s.Namespace, r.labelsByNamespace[s.Namespace]) {
+				r.warnf(s.sourceManifest, "in a cluster, it has no waypoint, because allowedRoutes of the Gateway %s "+
+					"does not include the namespace %s", w, s.Namespace)
+			}
+		case optOut, w.Name == "" && !enrollAll:
 		case w.Name == "":
 			if other, ok := r.findAlternativeWaypoint(s); ok {
 				exclude(s, "could be meant for", other)
@@ -107,6 +111,9 @@ func (r *meshReader) enrollServices() error {
 			exclude(s, "uses", w)
 		default:
 			list = &r.mesh.Services
+			if !r.mesh.assumedWaypoint {
+				r.warnf(s.sourceManifest, "in a cluster, it uses the waypoint %s instead of %s", w, r.mesh.Waypoint)
+			}
 		}
 		*list = append(*list, s.Service)
 	}
@@ -115,6 +122,6 @@ func (r *meshReader) enrollServices() error {
 		return nil
 	}
 	problem := fmt.Sprintf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",
-		useWaypointLabel, r.mesh.Waypoint.Name)
+		mesh.LabelUseWaypoint, r.mesh.Waypoint.Name)
 	return errors.New(strings.Join(append(excluded, problem), "\n"))
 }

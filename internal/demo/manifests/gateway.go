@@ -4,12 +4,10 @@ import (
 	"errors"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-const (
-	gatewayAPIGroup  = "gateway.networking.k8s.io"
-	waypointForLabel = "istio.io/waypoint-for"
-)
+const gatewayAPIGroup = "gateway.networking.k8s.io"
 
 type gatewaySpec struct {
 	GatewayClassName string `json:"gatewayClassName"`
@@ -28,7 +26,7 @@ var errNoWaypoint = errors.New("the demo requires a Gateway with gatewayClassNam
 // isWaypointForServices reports whether a Gateway with the given class and
 // labels is a waypoint for Services.
 func isWaypointForServices(class string, labels map[string]string) bool {
-	g := istio.Gateway{Class: class, For: labels[waypointForLabel]}
+	g := istio.Gateway{Class: class, For: labels[mesh.LabelWaypointFor]}
 	return class == istio.WaypointClass && g.Takes("service")
 }
 
@@ -43,14 +41,14 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 	self, forServices := Waypoint{d.Namespace, d.Name}, isWaypointForServices(spec.GatewayClassName, d.Labels)
 	r.gatewayServesServices[self] = forServices
 	if forServices {
-		r.waypointNamespaces[d.Namespace], r.userManifestsLackWaypoint = true, d.file.BuiltIn
+		r.waypointNamespaces[d.Namespace], r.mesh.assumedWaypoint = true, d.file.BuiltIn
 	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
 	case !forServices:
-		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", waypointForLabel,
-			d.Labels[waypointForLabel])
+		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", mesh.LabelWaypointFor,
+			d.Labels[mesh.LabelWaypointFor])
 	case w.Name != "" && w != self:
 		r.warnf(d, "skipped because the demo runs only one waypoint, %s/%s", w.Namespace, w.Name)
 	case len(spec.Listeners) != 1 || spec.Listeners[0].Port != 15008 || spec.Listeners[0].Protocol != "HBONE":
@@ -58,6 +56,14 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 			"a waypoint must have exactly one listener, with port 15008 and protocol HBONE")
 	default:
 		r.mesh.Waypoint = self
+		outline := &decodePartialObject(d.UndecodedResource).Spec
+		for _, l := range outline.Listeners {
+			r.allowedRoutes = l.AllowedRoutes.Namespaces
+		}
+		if outline.Infrastructure.ParametersRef != nil {
+			r.warnIgnoredField(d, "spec.infrastructure.parametersRef")
+		}
+		r.warnIstioSettings(d)
 	}
 	return nil
 }

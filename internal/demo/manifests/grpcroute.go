@@ -12,10 +12,10 @@ type grpcRouteSpec struct {
 	Rules      []struct {
 		Name    string `json:"name"`
 		Matches []struct {
-			Method  grpcMethod                `json:"method"`
-			Headers []HeaderOrQueryParamMatch `json:"headers"`
+			Method  grpcMethod   `json:"method"`
+			Headers []valueMatch `json:"headers"`
 		} `json:"matches"`
-		Filters            []RouteFilter    `json:"filters"`
+		Filters            []routeFilter    `json:"filters"`
 		BackendRefs        []backendRef     `json:"backendRefs"`
 		SessionPersistence manifest.RawJSON `json:"sessionPersistence"`
 	} `json:"rules"`
@@ -43,7 +43,7 @@ func (r *meshReader) readGRPCRoute(d *manifestDocument) error {
 			Name: in.Name, Filters: in.Filters, BackendRefs: in.BackendRefs, SessionPersistence: in.SessionPersistence,
 		}
 		for _, m := range in.Matches {
-			rule.Matches = append(rule.Matches, RouteMatch{Path: m.Method.pathMatch(), Headers: m.Headers})
+			rule.Matches = append(rule.Matches, routeMatch{Path: m.Method.pathMatch(), Headers: m.Headers})
 		}
 		out.Rules = append(out.Rules, rule)
 	}
@@ -52,14 +52,14 @@ func (r *meshReader) readGRPCRoute(d *manifestDocument) error {
 
 // pathMatch returns the match for the path /SERVICE/METHOD, or nil if m matches
 // every call.
-func (m grpcMethod) pathMatch() *PathMatch {
+func (m grpcMethod) pathMatch() *pathMatch {
 	switch {
 	case m.Service == "" && m.Method == "":
 		return nil
 	case m.Type == "RegularExpression" || m.Service == "":
-		return &PathMatch{"RegularExpression", "/" + cmp.Or(m.Service, "[^/]+") + "/" + cmp.Or(m.Method, ".+")}
+		return &pathMatch{"RegularExpression", "/" + cmp.Or(m.Service, "[^/]+") + "/" + cmp.Or(m.Method, ".+")}
 	case m.Method == "":
-		return &PathMatch{"PathPrefix", "/" + m.Service}
+		return &pathMatch{"PathPrefix", "/" + m.Service}
 	}
-	return &PathMatch{"Exact", "/" + m.Service + "/" + m.Method}
+	return &pathMatch{"Exact", "/" + m.Service + "/" + m.Method}
 }

@@ -71,9 +71,8 @@ func (r *meshReader) parseHost(d *manifestDocument, host string) (namespace, nam
 	return namespace, name, ok
 }
 
-// wildcardSuffix returns the text after the asterisk if host is a wildcard that
-// can match a Service.
-func wildcardSuffix(host string) (suffix string, ok bool) {
-	suffix, ok = strings.CutPrefix(host, "*")
-	return suffix, ok && (strings.HasSuffix(suffix, serviceHostSuffix) || strings.HasSuffix(serviceHostSuffix, suffix))
+// isServiceWildcard reports whether host is a wildcard that can match a Service.
+func isServiceWildcard(host string) bool {
+	suffix, ok := strings.CutPrefix(host, "*")
+	return ok && (strings.HasSuffix(suffix, serviceHostSuffix) || strings.HasSuffix(serviceHostSuffix, suffix))
 }

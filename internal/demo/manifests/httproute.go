@@ -2,7 +2,9 @@ package manifests
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,238 +13,198 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	networkingv1 "istio.io/api/networking/v1alpha3"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
-
-type httpRouteSpec struct {
-	ParentRefs []parentRef `json:"parentRefs"`
-	Hostnames  []string    `json:"hostnames"`
-	Rules      []routeRule `json:"rules"`
-
-	_ struct{} `others:"useDefaultGateways"`
-}
-
-type parentRef struct {
-	Group       *string `json:"group"`
-	Kind        string  `json:"kind"`
-	Namespace   string  `json:"namespace"`
-	Name        string  `json:"name"`
-	Port        uint16  `json:"port"`
-	SectionName string  `json:"sectionName"`
-}
-
-type routeRule struct {
-	Name        string        `json:"name"`
-	Matches     []RouteMatch  `json:"matches"`
-	Filters     []RouteFilter `json:"filters"`
-	BackendRefs []backendRef  `json:"backendRefs"`
-	Timeouts    struct {
-		Request        string `json:"request"`
-		BackendRequest string `json:"backendRequest"`
-	} `json:"timeouts"`
-	Retry *struct {
-		Attempts *int32 `json:"attempts"`
-		Codes    []int  `json:"codes"`
-		Backoff  string `json:"backoff"`
-	} `json:"retry"`
-	SessionPersistence manifest.RawJSON `json:"sessionPersistence"`
-}
-
-type backendRef struct {
-	Group     string        `json:"group"`
-	Kind      string        `json:"kind"`
-	Namespace string        `json:"namespace"`
-	Name      string        `json:"name"`
-	Port      uint16        `json:"port"`
-	Weight    *uint32       `json:"weight"`
-	Filters   []RouteFilter `json:"filters"`
-}
 
 func (r *meshReader) readHTTPRoute(d *manifestDocument) error {
 	var spec httpRouteSpec
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
+	if spec.Rules == nil {
+		spec.Rules = []routeRule{{}} // the API server's default
+	}
 	return r.addHTTPRoute(d, &spec)
 }
 
-// addHTTPRoute adds an HTTPRoute to the mesh. The argument d is the route's
-// manifest, and spec is its decoded spec.
+// addHTTPRoute adds the route that d defines to the mesh.
 func (r *meshReader) addHTTPRoute(d *manifestDocument, spec *httpRouteSpec) error {
-	if len(spec.ParentRefs) == 0 {
+	parents := r.serviceParents(d, spec.ParentRefs)
+	if len(parents) == 0 {
+		return nil
+	}
+	if len(spec.Hostnames) > 0 {
+		r.warnf(d, "spec.hostnames has no effect on a route for a Service")
+	}
+	text, err := json.Marshal(spec)
+	if err != nil {
+		return err
+	}
+	route := newRoute(d, "HTTPRoute", text)
+	route.Parents = parents
+	parsed := route.Rules // one for each match
+	for i := range spec.Rules {
+		in, path := &spec.Rules[i], fmt.Sprintf("spec.rules[%d]", i)
+		if err := r.checkRule(d, path, in); err != nil {
+			return err
+		}
+		action := convertAction(d.Namespace, in, &parsed[0].Rewrite)
+		action.Name = cmp.Or(in.Name, fmt.Sprintf("%s.%s.%d", d.Namespace, d.Name, i))
+		for j := range max(len(in.Matches), 1) {
+			if d.Kind == "GRPCRoute" && (len(in.Matches) == 0 || in.Matches[j].Path == nil) {
+				// Unlike the prefix "/", this ranks below a regular expression.
+				parsed[0].Path = mesh.StringMatch{}
+			}
+			route.rules[parsed[0]] = &RouteRule{convertMatch(&parsed[0].Match), action}
+			parsed = parsed[1:]
+		}
+	}
+	r.mesh.Routes = append(r.mesh.Routes, route)
+	return nil
+}
+
+// serviceParents returns the Services among refs, and warns about the others.
+func (r *meshReader) serviceParents(d *manifestDocument, refs []parentRef) []mesh.Parent {
+	if len(refs) == 0 {
 		r.warnf(d, "skipped because it has no parentRefs")
 	}
-	route := &Route{Namespace: d.Namespace, Name: d.Name, sourceManifest: d}
-	for i, p := range spec.ParentRefs {
+	var parents []mesh.Parent
+	for i, p := range refs {
 		switch {
 		case p.Kind != "Service":
 			r.warnf(d, "skipped for %s %s because the demo only simulates routes for Services",
 				cmp.Or(p.Kind, "Gateway"), p.Name)
 		case p.Group == nil || *p.Group != "" && *p.Group != "core":
 			r.warnf(d, `skipped for Service %s because spec.parentRefs[%d].group must be ""`, p.Name, i)
-		case cmp.Or(p.Namespace, d.Namespace) != d.Namespace:
-			r.warnf(d, "skipped for Service %s/%s because waypoints ignore routes from another namespace",
-				p.Namespace, p.Name)
 		default:
 			if p.SectionName != "" {
 				r.warnIgnoredField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
 			}
-			route.Parents = append(route.Parents, RouteParent{d.Namespace, p.Name, p.Port})
+			parents = append(parents,
+				mesh.Parent{Namespace: cmp.Or(p.Namespace, d.Namespace), Name: p.Name, Port: p.Port})
 		}
 	}
-	if len(route.Parents) == 0 {
-		return nil
-	}
-	if len(spec.Hostnames) > 0 {
-		r.warnf(d, "spec.hostnames has no effect on a route for a Service")
-	}
-	for i := range spec.Rules {
-		rule, err := r.convertRouteRule(d, fmt.Sprintf("spec.rules[%d]", i), &spec.Rules[i])
-		if err != nil {
-			return err
+	return parents
+}
+
+func convertMatch(m *mesh.Match) *networkingv1.HTTPMatchRequest {
+	byName := func(all []mesh.NamedMatch) map[string]*networkingv1.StringMatch {
+		out := map[string]*networkingv1.StringMatch{}
+		for i := range all {
+			out[all[i].Name] = convertStringMatch(&all[i].StringMatch)
 		}
-		route.Rules = append(route.Rules, rule)
+		return out
 	}
-	r.mesh.Routes = append(r.mesh.Routes, route)
+	return &networkingv1.HTTPMatchRequest{
+		Uri: convertStringMatch(&m.Path), Method: convertStringMatch(&m.Method),
+		Headers: byName(m.Headers), QueryParams: byName(m.Params),
+	}
+}
+
+func convertStringMatch(m *mesh.StringMatch) *networkingv1.StringMatch {
+	switch {
+	case m.Exact != "":
+		return &networkingv1.StringMatch{MatchType: &networkingv1.StringMatch_Exact{Exact: m.Exact}}
+	case m.Prefix != "":
+		return &networkingv1.StringMatch{MatchType: &networkingv1.StringMatch_Prefix{Prefix: m.Prefix}}
+	case m.Regex != "":
+		return &networkingv1.StringMatch{MatchType: &networkingv1.StringMatch_Regex{Regex: m.Regex}}
+	}
 	return nil
 }
 
-// convertRouteRule converts the HTTPRoute rule at path in d.
-func (r *meshReader) convertRouteRule(d *manifestDocument, path string, in *routeRule) (RouteRule, error) {
-	out := RouteRule{Name: in.Name, Matches: in.Matches}
-	if len(out.Matches) == 0 {
-		out.Matches = []RouteMatch{{}}
+// convertAction converts the rule of a route in namespace. w holds the rule's
+// changes to the request.
+func convertAction(namespace string, in *routeRule, w *mesh.Rewrite) *networkingv1.HTTPRoute {
+	out := &networkingv1.HTTPRoute{
+		Headers: &networkingv1.Headers{Request: headerOperations(w.Set, w.Add, w.Remove)},
+		Rewrite: &networkingv1.HTTPRewrite{Authority: w.Host, Uri: w.Prefix},
 	}
-	for i := range out.Matches {
-		if err := out.Matches[i].validate(); err != nil {
-			return out, d.Errorf(fmt.Sprintf("%s.matches[%d]", path, i), "%v", err)
+	if w.Path != "" {
+		out.Rewrite.UriRegexRewrite = &networkingv1.RegexRewrite{Match: "/.*", Rewrite: w.Path}
+	}
+	for _, f := range in.Filters {
+		if h := f.ResponseHeaderModifier; h != nil {
+			out.Headers.Response = headerOperations(h.Set.headers(), h.Add.headers(), h.Remove)
 		}
-	}
-	for i, f := range in.Filters {
-		at := fmt.Sprintf("%s.filters[%d]", path, i)
-		switch f.Type {
-		case "RequestMirror", "CORS":
-			r.warnIgnoredField(d, at+" ("+f.Type+")")
-		case "ExternalAuth", "ExtensionRef":
-			return out, d.Errorf(at, unsupportedAuthzFeatureMessage)
-		default:
-			if err := f.validate(); err != nil {
-				return out, d.Errorf(at, "%v", err)
-			}
-			out.Filters = append(out.Filters, f)
+		if f.Redirect != nil {
+			out.Redirect = convertRedirect(f.Redirect)
 		}
 	}
-	for i, b := range in.BackendRefs {
-		at := fmt.Sprintf("%s.backendRefs[%d]", path, i)
-		backend := Backend{Namespace: cmp.Or(b.Namespace, d.Namespace), Name: b.Name, Port: b.Port, Weight: 1}
-		switch {
-		case b.Group != "" && b.Group != "core" || b.Kind != "" && b.Kind != "Service":
-			backend.Namespace = "" // matches no Service, so checkRoute warns about it
-		case b.Port == 0:
-			return out, d.Errorf(at+".port", "missing")
-		}
-		if slices.ContainsFunc(b.Filters, func(f RouteFilter) bool {
-			return f.Type == "ExternalAuth" || f.Type == "ExtensionRef"
-		}) {
-			return out, d.Errorf(at+".filters", unsupportedAuthzFeatureMessage)
-		}
-		if len(b.Filters) > 0 {
-			r.warnIgnoredField(d, at+".filters")
+	for _, b := range in.BackendRefs {
+		to := &networkingv1.HTTPRouteDestination{Weight: 1, Destination: &networkingv1.Destination{
+			Host: b.Name, Port: &networkingv1.PortSelector{Number: uint32(b.Port)},
+		}}
+		if b.isService() {
+			to.Destination.Host = mesh.ServiceHost(cmp.Or(b.Namespace, namespace), b.Name)
 		}
 		if b.Weight != nil {
-			backend.Weight = *b.Weight
+			to.Weight = *b.Weight
 		}
-		out.Backends = append(out.Backends, backend)
+		if to.GetWeight() > 0 {
+			out.Route = append(out.Route, to)
+		}
 	}
-	if in.SessionPersistence != nil {
-		r.warnIgnoredField(d, path+".sessionPersistence")
+	if out.GetRedirect() == nil && len(out.GetRoute()) == 0 {
+		out.DirectResponse = &networkingv1.HTTPDirectResponse{Status: http.StatusInternalServerError}
 	}
-	return out, convertTimeoutsAndRetries(d, path, in, &out)
+	convertRetries(in, out)
+	return out
 }
 
-// convertTimeoutsAndRetries sets the timeout and the retry policy of out as
-// istiod does.
-func convertTimeoutsAndRetries(d *manifestDocument, path string, in *routeRule, out *RouteRule) error {
-	var failure error
-	parse := func(field, text string) time.Duration {
-		duration, err := time.ParseDuration(cmp.Or(text, "0"))
-		if err != nil {
-			failure = d.Errorf(path+"."+field, "invalid duration %q; expected a value such as 500ms or 2s", text)
+func headerOperations(set, add []query.Header, remove []string) *networkingv1.Headers_HeaderOperations {
+	byName := func(all []query.Header) map[string]string {
+		out := map[string]string{}
+		for _, h := range slices.Backward(all) { // the first value wins
+			out[strings.ToLower(h.Name)] = h.Value
 		}
-		return duration
+		return out
 	}
-	out.Timeout = parse("timeouts.request", in.Timeouts.Request)
-	perTry := parse("timeouts.backendRequest", in.Timeouts.BackendRequest)
+	return &networkingv1.Headers_HeaderOperations{Set: byName(set), Add: byName(add), Remove: remove}
+}
+
+func convertRedirect(in *redirect) *networkingv1.HTTPRedirect {
+	out := &networkingv1.HTTPRedirect{
+		Scheme: in.Scheme, Authority: in.Hostname, RedirectCode: uint32(cmp.Or(in.StatusCode, http.StatusFound)),
+	}
+	if in.Port != 0 {
+		out.RedirectPort = &networkingv1.HTTPRedirect_Port{Port: uint32(in.Port)}
+	} else if in.Scheme == "" {
+		out.RedirectPort = &networkingv1.HTTPRedirect_DerivePort{
+			DerivePort: networkingv1.HTTPRedirect_FROM_REQUEST_PORT,
+		}
+	}
+	if p := in.Path; p != nil {
+		out.Uri = p.ReplaceFullPath
+		out.PrefixRewrite = *cmp.Or(p.ReplacePrefixMatch, new(string))
+	}
+	return out
+}
+
+// convertRetries sets the timeout and the retry policy of out.
+func convertRetries(in *routeRule, out *networkingv1.HTTPRoute) {
+	parse := func(text string) *durationpb.Duration {
+		if d, err := time.ParseDuration(text); err == nil && d > 0 {
+			return durationpb.New(d)
+		}
+		return nil
+	}
+	out.Timeout = parse(in.Timeouts.Request)
+	perTry := parse(in.Timeouts.BackendRequest)
 	if in.Retry == nil {
 		// Without a retry policy, backendRequest replaces the route's timeout.
-		out.Timeout = cmp.Or(perTry, out.Timeout)
-		return failure
+		out.Timeout = cmp.Or(perTry, out.GetTimeout())
+		return
 	}
 	conditions := []string{"connect-failure", "refused-stream", "unavailable", "cancelled"}
 	for _, code := range in.Retry.Codes {
 		conditions = append(conditions, strconv.Itoa(code))
 	}
-	out.Retries = &networkingv1.HTTPRetry{Attempts: 2, RetryOn: strings.Join(conditions, ",")}
+	out.Retries = &networkingv1.HTTPRetry{
+		Attempts: 2, RetryOn: strings.Join(conditions, ","), PerTryTimeout: perTry, Backoff: parse(in.Retry.Backoff),
+	}
 	if in.Retry.Attempts != nil {
 		out.Retries.Attempts = *in.Retry.Attempts
 	}
-	if perTry > 0 {
-		out.Retries.PerTryTimeout = durationpb.New(perTry)
-	}
-	if backoff := parse("retry.backoff", in.Retry.Backoff); backoff > 0 {
-		out.Retries.Backoff = durationpb.New(backoff)
-	}
-	return failure
-}
-
-func (m *RouteMatch) validate() error {
-	if p := m.Path; p != nil {
-		p.Type = cmp.Or(p.Type, "PathPrefix")
-		if !slices.Contains([]string{"Exact", "PathPrefix", "RegularExpression"}, p.Type) {
-			return fmt.Errorf("path.type: unknown type %q", p.Type)
-		}
-		if p.Value = cmp.Or(p.Value, "/"); p.Type != "RegularExpression" && !strings.HasPrefix(p.Value, "/") {
-			return fmt.Errorf("path.value: %q must start with /", p.Value)
-		}
-	}
-	for field, list := range map[string][]HeaderOrQueryParamMatch{"headers": m.Headers, "queryParams": m.Query} {
-		for i := range list {
-			v := &list[i]
-			if v.Type = cmp.Or(v.Type, "Exact"); v.Type != "Exact" && v.Type != "RegularExpression" || v.Name == "" {
-				return fmt.Errorf("%s[%d]: name is required, and type must be Exact or RegularExpression", field, i)
-			}
-		}
-	}
-	return nil
-}
-
-func (f *RouteFilter) validate() error {
-	set := map[string]bool{"RequestHeaderModifier": f.RequestHeaderModifier != nil,
-		"ResponseHeaderModifier": f.ResponseHeaderModifier != nil,
-		"RequestRedirect":        f.Redirect != nil, "URLRewrite": f.Rewrite != nil}
-	if _, ok := set[f.Type]; !ok {
-		return fmt.Errorf("type: %q is not supported", f.Type)
-	}
-	for name, has := range set {
-		if has != (name == f.Type) {
-			return fmt.Errorf("type: %s requires the field of the same name and no other filter field", f.Type)
-		}
-	}
-	path := func() *PathModifier {
-		switch {
-		case f.Redirect != nil:
-			return f.Redirect.Path
-		case f.Rewrite != nil:
-			return f.Rewrite.Path
-		}
-		return nil
-	}()
-	if path != nil && path.Type != "ReplaceFullPath" && path.Type != "ReplacePrefixMatch" {
-		return fmt.Errorf("path.type: unknown type %q", path.Type)
-	}
-	if r := f.Redirect; r != nil && !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.StatusCode) {
-		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; use 301, 302, 303, 307 or 308",
-			r.StatusCode)
-	}
-	return nil
 }

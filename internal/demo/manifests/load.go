@@ -10,14 +10,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // A File is a YAML or JSON file that contains one or more documents.
 type File struct {
 	Name string
 	Data []byte
+	// Namespace is used for the objects that specify none. If it is empty, they
+	// are in "default".
+	Namespace string
 	// TopLevelSubdirectory is the directory that contains the file, directly
 	// below a path that the user supplied. It is empty for a top-level file.
 	TopLevelSubdirectory string
@@ -27,6 +32,17 @@ type File struct {
 	// who supplies no Gateway is assumed to have created the waypoint with
 	// istioctl, in any namespace.
 	BuiltIn bool
+}
+
+// resources returns the objects in f. After an error, it returns the valid ones.
+func (f *File) resources() ([]*manifest.UndecodedResource, error) {
+	all, err := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
+	for _, r := range all {
+		if f.Namespace != "" && decodePartialObject(r).Metadata.Namespace == "" {
+			r.Namespace = f.Namespace
+		}
+	}
+	return all, err
 }
 
 // ReadPath reads the file root, or all manifests in the directory root and its
@@ -85,6 +101,25 @@ type manifestDocument struct {
 	file *File
 }
 
+// notApplied stands for a missing creationTimestamp.
+const notApplied = "9999"
+
+// created returns the object's creationTimestamp, in a form that sorts by age.
+// An object without one has not been applied yet, so it is the newest.
+func (d *manifestDocument) created() string {
+	t, err := time.Parse(time.RFC3339, decodePartialObject(d.UndecodedResource).Metadata.CreationTimestamp)
+	if err != nil {
+		return notApplied
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// compareAge orders objects as istiod does, with the oldest first.
+func compareAge(a, b *manifestDocument) int {
+	return cmp.Or(cmp.Compare(a.created(), b.created()), cmp.Compare(a.Name, b.Name),
+		cmp.Compare(a.Namespace, b.Namespace))
+}
+
 // A meshReader collects the objects from all documents and then assembles them
 // into a Mesh.
 type meshReader struct {
@@ -92,17 +127,19 @@ type meshReader struct {
 	labelsByNamespace    map[string]map[string]string // labels by namespace name
 	services             []serviceWithSourceManifest
 	pods                 []*Pod
+	destinationRules     []*destinationRule
+	namespace            string // see File.Namespace
 	policyManifests      *manifest.Set
 	warnings             manifestWarnings
 	hostParser           hostParser
 	usesBuiltInManifests bool // the input includes the built-in manifests
 
 	builtInNamespaces          map[string]bool
-	gatewayServesServices      map[Waypoint]bool // whether each is a waypoint for Services
-	waypointNamespaces         map[string]bool   // namespaces with a waypoint for Services
-	userManifestsLackWaypoint  bool              // the user defines no waypoint
-	gatewaysTargetedByPolicies []Waypoint        // by policies and extensions
-	policyTargetServices       map[string]bool   // by Service key
+	gatewayServesServices      map[Waypoint]bool  // whether each is a waypoint for Services
+	waypointNamespaces         map[string]bool    // namespaces with a waypoint for Services
+	allowedRoutes              mesh.AllowedRoutes // of the waypoint
+	gatewaysTargetedByPolicies []Waypoint         // by policies and extensions
+	policyTargetServices       map[string]bool    // by Service key
 	// otherWaypointUsedByService is a waypoint that a Service would use, if
 	// none uses the demo's.
 	otherWaypointUsedByService Waypoint
@@ -112,11 +149,11 @@ type meshReader struct {
 // all problems that were found.
 func Load(files []File) (*Mesh, error) {
 	r := newReader(Waypoint{})
-	mesh, err := r.load(files)
+	m, err := r.load(files)
 	if r.otherWaypointUsedByService.Name != "" {
 		return newReader(r.otherWaypointUsedByService).load(files)
 	}
-	return mesh, err
+	return m, err
 }
 
 // newReader returns a meshReader, which builds the demo's mesh from manifests.
@@ -168,7 +205,8 @@ func (r *meshReader) parseFiles(
 		f := &files[i]
 		r.usesBuiltInManifests = r.usesBuiltInManifests || f.BuiltIn
 		source := manifest.SourceFile{Name: f.Name, Data: f.Data}
-		resources, err := manifest.ReadResources(source)
+		r.namespace = cmp.Or(r.namespace, f.Namespace)
+		resources, err := f.resources()
 		if isHelmOrKustomizeFile(f, resources, err) {
 			r.warnings.add(f.Name, "skipped because it is a Helm or Kustomize file, which the demo does not apply")
 			continue
@@ -267,11 +305,10 @@ func (r *meshReader) resolveReferences() error {
 	if err := r.resolveServices(); err != nil {
 		return err
 	}
-	r.assignPodIPs()
+	r.enrollPods()
+	r.attachDestinationRules()
 	r.attachRoutes()
-	for _, route := range r.mesh.Routes {
-		r.checkRoute(route)
-	}
+	r.checkPlugins()
 	for _, p := range r.mesh.Pods {
 		r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, p.ServiceAccount)
 	}

@@ -91,7 +91,11 @@ func describeMesh(m *Mesh) string {
 			p.ServiceAccount, p.WorkloadName, canonical, revision, p.UsesHBONE))
 	}
 	for _, r := range m.Routes {
-		out = append(out, fmt.Sprintf("route %s/%s %v %d rules", r.Namespace, r.Name, r.Parents, len(r.Rules)))
+		var parents []string
+		for _, p := range r.Parents {
+			parents = append(parents, fmt.Sprintf("{%s %s %d}", p.Namespace, p.Name, p.Port))
+		}
+		out = append(out, fmt.Sprintf("route %s/%s %v %d rules", r.Namespace, r.Name, parents, len(r.Rules)))
 	}
 	for _, p := range m.Policies {
 		out = append(out, fmt.Sprintf("policy %s/%s %s", p.Namespace, p.Name, p.Spec.GetAction()))

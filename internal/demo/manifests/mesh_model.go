@@ -6,12 +6,18 @@ import (
 	"regexp"
 	"slices"
 
+	securityv1 "istio.io/api/security/v1beta1"
+
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // TrustDomain is the trust domain of the demo's mesh, which is Istio's default.
 const TrustDomain = "cluster.local"
+
+// rootNamespace is the namespace of mesh-wide configuration, by Istio's default.
+const rootNamespace = "istio-system"
 
 // WaypointIP is the address of the waypoint's pod. It is outside the range of
 // the other pods.
@@ -30,18 +36,17 @@ type Mesh struct {
 	Pods                    []*Pod
 	ServiceAccounts         []ServiceAccount // all service accounts mentioned, sorted
 	Policies                []istio.Policy
-	// RequestAuthentications are the RequestAuthentications. Their keys are not
-	// used, because the demo signs tokens with its own key.
-	RequestAuthentications []istio.RequestAuthentication
-	Routes                 []*Route // in order of precedence
-	DestinationRules       []DestinationRule
-	Plugins                []Plugin
+	RequestAuthentications  []istio.RequestAuthentication
+	Routes                  []*Route // oldest first
+	Plugins                 []Plugin
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
 	// FirstDuplicateResourceName is the first object that has two different
 	// definitions, if any.
 	FirstDuplicateResourceName string
+
+	assumedWaypoint bool // the user's manifests define no waypoint
 }
 
 // A Waypoint identifies the waypoint's Gateway.
@@ -75,16 +80,23 @@ type Service struct {
 	// BuiltIn is true for a built-in Service that was added to the user's
 	// manifests.
 	BuiltIn bool
+	// DeniesWaypoint is true if ztunnel denies the waypoint's connections to
+	// any of the Service's pods.
+	DeniesWaypoint bool
+
+	rules []*destinationRule // those that the waypoint uses, oldest first
 }
 
 // Host returns the Service's fully qualified host name.
-func (s *Service) Host() string { return s.Name + "." + s.Namespace + ".svc." + TrustDomain }
+func (s *Service) Host() string { return mesh.ServiceHost(s.Namespace, s.Name) }
 
 // A Port is a TCP port of a Service.
 type Port struct {
 	Name     string
 	Number   uint16
-	Protocol Protocol
+	Protocol mesh.Protocol
+	TLS      bool // clients use TLS, which is TCP to the waypoint
+	GRPCWeb  bool // the waypoint translates gRPC-Web to gRPC
 
 	targetPortNumber uint16
 	targetPortName   string
@@ -102,19 +114,6 @@ func (p *Port) TargetPort(pod *Pod) uint16 {
 	return p.Number
 }
 
-// A Protocol is the application protocol of a port. As in Istio's protocol
-// selection, it is derived from the port's appProtocol or name.
-type Protocol uint8
-
-// These are the protocols that a port can have.
-const (
-	AutoDetectProtocol Protocol = iota // undeclared; detected from the first bytes
-	TCP
-	HTTP
-	HTTP2 // includes gRPC
-	TLS   // opaque to the waypoint
-)
-
 // A Pod is a pod of the demo, which acts as a backend or as a client.
 type Pod struct {
 	Namespace, Name   string
@@ -130,6 +129,7 @@ type Pod struct {
 	UsesHBONE bool
 
 	ztunnelAuthzChain authz.Chain
+	source            *manifestDocument // nil for a generated client
 }
 
 // CanonicalService returns the pod's canonical service and revision, which are
@@ -154,7 +154,7 @@ func firstNonEmptyLabel(labels map[string]string, fallback string, keys ...strin
 func (m *Mesh) Endpoints(s *Service) []*Pod {
 	var out []*Pod
 	for _, p := range m.Pods {
-		if p.Namespace == s.Namespace && len(s.Selector) > 0 && matchesSelector(s.Selector, p.Labels) {
+		if p.Namespace == s.Namespace && len(s.Selector) > 0 && mesh.Selects(s.Selector, p.Labels) {
 			out = append(out, p)
 		}
 	}
@@ -163,16 +163,7 @@ func (m *Mesh) Endpoints(s *Service) []*Pod {
 
 // SelectPods returns the pods that have all the given labels.
 func SelectPods(pods []*Pod, labels map[string]string) []*Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !matchesSelector(labels, p.Labels) })
-}
-
-func matchesSelector(selector, labels map[string]string) bool {
-	for k, v := range selector {
-		if labels[k] != v {
-			return false
-		}
-	}
-	return true
+	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !mesh.Selects(labels, p.Labels) })
 }
 
 // Service returns the named Service if it uses the waypoint, and nil otherwise.
@@ -185,15 +176,38 @@ func (m *Mesh) Service(namespace, name string) *Service {
 	return nil
 }
 
-// RouteBackend returns the Service that a route names as a backend, or nil if
-// it does not exist. A backend does not need to use the waypoint.
-func (m *Mesh) RouteBackend(b Backend) *Service {
+// ServiceForHost returns the Service with a fully qualified host name, or nil
+// if there is none. The Service does not need to use the waypoint.
+func (m *Mesh) ServiceForHost(host string) *Service {
 	for _, s := range slices.Concat(m.Services, m.ServicesWithoutWaypoint) {
-		if s.Namespace == b.Namespace && s.Name == b.Name {
+		if s.Host() == host {
 			return s
 		}
 	}
 	return nil
+}
+
+// Target returns the target of the policies and extensions that the waypoint
+// applies to requests for services.
+func (m *Mesh) Target(services ...*Service) *istio.Target {
+	t := &istio.Target{
+		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name}, RootNamespace: rootNamespace,
+	}
+	for _, s := range services {
+		t.Objects = append(t.Objects, istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})
+	}
+	return t
+}
+
+// JWTRules returns the rules of the RequestAuthentications that apply to s.
+func (m *Mesh) JWTRules(s *Service) []*securityv1.JWTRule {
+	var rules []*securityv1.JWTRule
+	for _, a := range m.RequestAuthentications {
+		if m.Target(s).IsSelectedBy(a.Namespace, a.Spec) {
+			rules = append(rules, a.Spec.GetJwtRules()...)
+		}
+	}
+	return rules
 }
 
 // BackendsByPodIP converts byName, which maps a Service (<name> or

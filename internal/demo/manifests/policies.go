@@ -22,7 +22,7 @@ import (
 // does not apply such settings.
 func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
-	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only})
+	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only, Namespace: r.namespace})
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	case !slices.Contains([]string{"", TrustDomain}, config.GetTrustDomain()) ||
 		len(config.GetTrustDomainAliases()) > 0:
 		setting = "trustDomain"
-	case !slices.Contains([]string{"", "istio-system"}, config.GetRootNamespace()):
+	case !slices.Contains([]string{"", rootNamespace}, config.GetRootNamespace()):
 		setting = "rootNamespace"
 	}
 	if setting != "" {
@@ -48,24 +48,24 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	return nil
 }
 
+const notTargetedMessage = "it does not target the waypoint or a Service that uses it"
+
 // checkPolicies validates the policies, and warns about those that neither the
 // waypoint nor ztunnel enforces as written.
 func (r *meshReader) checkPolicies() []error {
-	w := r.mesh.Waypoint
-	waypoint := istio.Target{Gateway: istio.Object{Namespace: w.Namespace, Name: w.Name}}
-	for _, s := range r.mesh.Services {
-		waypoint.Objects = append(waypoint.Objects, istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})
-	}
+	waypoint := r.mesh.Target(r.mesh.Services...)
 	var errs []error
 	for _, p := range r.mesh.Policies {
-		if err := r.checkPolicy(p, waypoint); err != nil {
+		if err := r.checkPolicy(p, *waypoint); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	for _, a := range r.mesh.RequestAuthentications {
+		name := "RequestAuthentication " + a.Namespace + "/" + a.Name
 		if len(manifest.TargetRefsInNamespace(a.Namespace, a.Spec)) == 0 {
-			r.warnings.add("RequestAuthentication "+a.Namespace+"/"+a.Name,
-				"not enforced because it has no targetRefs, and ztunnel does not verify tokens")
+			r.warnings.add(name, "not enforced because it has no targetRefs, and ztunnel does not verify tokens")
+		} else if !waypoint.IsSelectedBy(a.Namespace, a.Spec) {
+			r.warnings.add(name, "not enforced because %s", notTargetedMessage)
 		}
 	}
 	return errs
@@ -76,12 +76,12 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if err := p.Validate(istio.Newest); err != nil {
 		return r.policyManifests.AddSourceLocationsToErrors(err)
 	}
-	targets, unenforced := []istio.Target{waypoint}, "it does not target the waypoint or a Service that uses it"
+	targets, unenforced := []istio.Target{waypoint}, notTargetedMessage
 	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
 			if t := ztunnelPolicyTargetForPod(pod); pod.UsesHBONE &&
-				(p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
+				(p.Namespace == pod.Namespace || p.Namespace == rootNamespace) &&
 				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
 				targets = []istio.Target{t}
 				break
@@ -145,6 +145,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 		for _, pod := range r.mesh.Endpoints(s) {
 			for _, port := range s.Ports {
 				if !pod.AllowsConnection(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
+					s.DeniesWaypoint = true
 					r.warnings.add("Service "+s.Namespace+"/"+s.Name,
 						"requests fail with 503 because ztunnel denies the waypoint's "+
 							"connections to its pods. Policies without targetRefs see the waypoint's identity, not "+

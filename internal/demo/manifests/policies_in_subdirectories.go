@@ -104,7 +104,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	}
 	needed := map[string]bool{"": true}
 	for _, f := range files {
-		resources, err := manifest.ReadResources(manifest.SourceFile{Name: f.Name, Data: f.Data})
+		resources, err := f.resources()
 		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && securityPolicyKeywordsRegexp.Match(f.Data) ||
 			slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool {
 				return resourceCanDenyRequests(r) && !inTop[objectKey(r)]

@@ -1,173 +1,148 @@
 package manifests
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
-	"time"
 
 	networkingv1 "istio.io/api/networking/v1alpha3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// A Route is an HTTPRoute or GRPCRoute that is attached to Services, or a
-// VirtualService.
+// A Route is a VirtualService, or an HTTPRoute or GRPCRoute that is attached to
+// Services. Its Parents are the Services to which it applies. A GRPCRoute has
+// the Kind HTTPRoute.
 type Route struct {
-	Namespace, Name string
-	Parents         []RouteParent
-	Rules           []RouteRule
-	// IsVirtualService is true for a VirtualService, in which the first
-	// matching rule applies. In an HTTPRoute, the most specific match applies.
-	IsVirtualService bool
-	// HasUnsupportedMatchRules is true if the demo skips a match that istiod
-	// may use.
-	HasUnsupportedMatchRules bool
+	mesh.Route
 
-	sourceManifest       *manifestDocument
-	wildcardHostSuffixes []string // of wildcard hosts
-	exportTo             []string
-	created              time.Time
+	rules     map[*mesh.Rule]*RouteRule
+	source    *manifestDocument
+	wildcards []string // the hosts that start with "*"
+	exportTo  []string
 }
 
-// A RouteParent is a Service that a route is attached to. A Port of 0 means all
-// of the Service's ports.
-type RouteParent struct {
-	Namespace, Name string
-	Port            uint16
-}
-
-// A RouteRule is one rule of a route.
+// A RouteRule is one match of a route together with its action. Like istiod,
+// the demo expresses all kinds of route in the notation of a VirtualService.
 type RouteRule struct {
-	Name     string // "" : none
-	Matches  []RouteMatch
-	Filters  []RouteFilter
-	Backends []Backend
-	Timeout  time.Duration // 0: none
-	// Retries is nil for Istio's default retry policy.
-	Retries *networkingv1.HTTPRetry
-	// Fault and DirectResponse are set only for a VirtualService.
-	Fault          *networkingv1.HTTPFaultInjection
-	DirectResponse *networkingv1.HTTPDirectResponse
+	Match *networkingv1.HTTPMatchRequest // nil matches every request
+	// Action is the rule that contains Match. Its hosts are fully qualified.
+	Action *networkingv1.HTTPRoute
 }
 
-// A RouteMatch is a set of conditions on a request, all of which must be met.
-type RouteMatch struct {
-	Path    *PathMatch                `json:"path"`
-	Headers []HeaderOrQueryParamMatch `json:"headers"`
-	Query   []HeaderOrQueryParamMatch `json:"queryParams"`
-	Method  string                    `json:"method"`
+// IsVirtualService reports whether r is a VirtualService.
+func (r *Route) IsVirtualService() bool { return r.Kind == "VirtualService" }
 
-	// Only a VirtualService has the remaining fields.
-	Name           string
-	WithoutHeaders []HeaderOrQueryParamMatch
-	IgnorePathCase bool
-	Port           uint16 // 0 matches any port
+// newRoute returns the route that d defines. spec is the JSON of its spec.
+func newRoute(d *manifestDocument, kind string, spec []byte) *Route {
+	r := &Route{source: d, rules: map[*mesh.Rule]*RouteRule{}}
+	r.Route = mesh.Route{Kind: kind, Namespace: d.Namespace, Name: d.Name, Created: d.created()}
+	// The spec is valid, so an error only says that a rule's effect cannot be
+	// predicted. The demo leaves that to the proxy.
+	_ = r.ParseSpec(spec)
+	r.Parents = nil
+	return r
 }
 
-// A PathMatch matches the request path. Its Type is Exact, PathPrefix (the
-// default) or RegularExpression, or TextPrefix for a VirtualService's plain
-// string prefix.
-type PathMatch struct {
-	Type  string `json:"type"`
-	Value string `json:"value"`
-}
-
-// A HeaderOrQueryParamMatch matches a header or a query parameter. Its Type is
-// Exact (the default) or RegularExpression, or Prefix for a VirtualService.
-type HeaderOrQueryParamMatch struct {
-	Type  string `json:"type"`
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// A RouteFilter modifies a request or its response. Only the field that
-// corresponds to Type is set.
-type RouteFilter struct {
-	Type                   string          `json:"type"`
-	RequestHeaderModifier  *HeaderModifier `json:"requestHeaderModifier"`
-	ResponseHeaderModifier *HeaderModifier `json:"responseHeaderModifier"`
-	Redirect               *Redirect       `json:"requestRedirect"`
-	Rewrite                *Rewrite        `json:"urlRewrite"`
-
-	_ struct{} `others:"requestMirror cors extensionRef externalAuth"`
-}
-
-// A HeaderModifier sets, adds and removes headers.
-type HeaderModifier struct {
-	Set    []Header `json:"set"`
-	Add    []Header `json:"add"`
-	Remove []string `json:"remove"`
-}
-
-// A Header is the name and value of an HTTP header.
-type Header struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// A Redirect responds to a request with an HTTP redirect.
-type Redirect struct {
-	Scheme     string        `json:"scheme"`
-	Hostname   string        `json:"hostname"`
-	Path       *PathModifier `json:"path"`
-	Port       uint16        `json:"port"`
-	StatusCode int           `json:"statusCode"`
-}
-
-// A Rewrite changes the host and path of a request before it is forwarded.
-type Rewrite struct {
-	Hostname string        `json:"hostname"`
-	Path     *PathModifier `json:"path"`
-}
-
-// A PathModifier describes how a rewrite or redirect changes the request path.
-//
-// Type is "ReplaceFullPath" or "ReplacePrefixMatch", as in an HTTPRoute. A
-// rewrite from a VirtualService has the Type "Literal". It replaces the matched
-// prefix with the ReplacePrefixMatch field by plain string substitution.
-type PathModifier struct {
-	Type               string `json:"type"`
-	ReplaceFullPath    string `json:"replaceFullPath"`
-	ReplacePrefixMatch string `json:"replacePrefixMatch"`
-}
-
-// A Backend is a destination that receives a weighted portion of a rule's
-// requests.
-type Backend struct {
+// A RouteGroup holds rules that istiod treats as one VirtualService.
+type RouteGroup struct {
 	Namespace, Name string
-	// Port may be 0 in a VirtualService, which means the port that the request
-	// was sent to.
-	Port   uint16
-	Weight uint32
-	Subset string // "": all pods
+	// GatewayAPI is true for the merged rules of HTTPRoutes or GRPCRoutes.
+	GatewayAPI bool
+	Rules      []*RouteRule
+
+	routes []*Route
 }
 
-// checkRoute warns about the Services, ports and subsets that route refers to
-// and that do not exist. As in a cluster, these are not errors.
-func (r *meshReader) checkRoute(route *Route) {
-	for _, p := range route.Parents {
-		if s := r.mesh.Service(p.Namespace, p.Name); s == nil {
-			r.warnf(route.sourceManifest,
-				"has no effect on Service %s/%s, which does not exist or does not use the waypoint",
-				p.Namespace, p.Name)
-		} else if p.Port != 0 && s.Port(p.Port) == nil {
-			r.warnf(route.sourceManifest, "has no effect on Service %s/%s, which has no port %d",
-				p.Namespace, p.Name, p.Port)
-		}
-	}
-	for _, rule := range route.Rules {
-		for _, b := range rule.Backends {
-			s := r.mesh.RouteBackend(b)
-			isSubset := func(subset *networkingv1.Subset) bool { return subset.GetName() == b.Subset }
-			switch {
-			case s == nil:
-				r.warnf(route.sourceManifest,
-					"requests for the backend %s fail because it is not a Service in the manifests", b.Name)
-			case b.Port != 0 && s.Port(b.Port) == nil:
-				r.warnf(route.sourceManifest,
-					"requests for the backend %s fail because it has no port %d", b.Name, b.Port)
-			case b.Subset != "" && !slices.ContainsFunc(r.mesh.Subsets(s), isSubset):
-				r.warnf(route.sourceManifest,
-					"requests for the subset %s of %s fail because no DestinationRule defines it",
-					b.Subset, b.Name)
+// RouteGroups returns the rules for a port of s, in the order in which the
+// waypoint tries them.
+func (m *Mesh) RouteGroups(s *Service, port uint16) []*RouteGroup {
+	var groups []*RouteGroup
+	for _, r := range m.Routes {
+		for _, p := range r.Parents {
+			if p.Namespace == s.Namespace && p.Name == s.Name && (p.Port == 0 || p.Port == port) {
+				groups = addToGroup(groups, r, p)
 			}
 		}
 	}
+	slices.SortStableFunc(groups, func(a, b *RouteGroup) int {
+		x, y := a.routes[0], b.routes[0]
+		return cmp.Or(cmp.Compare(m.routeRank(x, s), m.routeRank(y, s)), cmp.Compare(x.Created, y.Created),
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Namespace, b.Namespace))
+	})
+	for _, g := range groups {
+		var shared []*mesh.Route
+		for _, r := range g.routes {
+			shared = append(shared, &r.Route)
+		}
+		for _, rule := range mesh.NewTable(shared, "mesh", port) {
+			g.Rules = append(g.Rules, g.routes[slices.Index(shared, rule.Route)].rules[rule])
+		}
+	}
+	return groups
+}
+
+// addToGroup adds r to the group for its parent p. istiod merges the HTTPRoutes
+// that have the same namespace and the same port in their parentRefs.
+func addToGroup(groups []*RouteGroup, r *Route, p mesh.Parent) []*RouteGroup {
+	name := r.Name
+	switch host := mesh.ServiceHost(p.Namespace, p.Name); {
+	case r.IsVirtualService():
+	case p.Port == 0:
+		name = r.Namespace + "~" + host
+	default:
+		name = fmt.Sprintf("%s~%d~%s", r.Namespace, p.Port, host)
+	}
+	for _, g := range groups {
+		if g.Namespace == r.Namespace && g.Name == name {
+			g.routes = append(g.routes, r)
+			return groups
+		}
+	}
+	return append(groups, &RouteGroup{
+		Namespace: r.Namespace, Name: name, GatewayAPI: !r.IsVirtualService(), routes: []*Route{r},
+	})
+}
+
+// routeRank returns the rank of a route for s. Routes with a lower rank are
+// tried first, whatever their age.
+func (m *Mesh) routeRank(r *Route, s *Service) int {
+	local := r.Namespace == m.Waypoint.Namespace
+	public := len(r.exportTo) == 0 || slices.Contains(r.exportTo, "*")
+	switch {
+	case m.assumedWaypoint && r.Namespace != s.Namespace:
+		// The route applies only because of where the demo put the waypoint, so
+		// it must not hide the Service's own routes.
+		return 4
+	case !public && local:
+		return 0
+	case !public:
+		return 1
+	case !r.IsVirtualService() && (local || m.assumedWaypoint):
+		return 2
+	}
+	return 3
+}
+
+// Backends returns the Services to which routes send requests.
+func (m *Mesh) Backends() []*Service {
+	var all []*Service
+	for _, r := range m.Routes {
+		for _, to := range r.destinations() {
+			if s := m.ServiceForHost(to.GetHost()); s != nil && !slices.Contains(all, s) {
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+}
+
+func (r *Route) destinations() []*networkingv1.Destination {
+	var all []*networkingv1.Destination
+	for _, rule := range r.Rules {
+		for _, to := range r.rules[rule].Action.GetRoute() {
+			all = append(all, to.GetDestination())
+		}
+	}
+	return all
 }

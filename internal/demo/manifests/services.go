@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // The demo allocates Service and pod addresses from these ranges. They are the
@@ -39,6 +39,7 @@ func (r *meshReader) readService(d *manifestDocument) error {
 		r.warnf(d, "skipped because a headless Service has no cluster IP for a waypoint to serve")
 		return nil
 	}
+	r.warnIstioSettings(d)
 	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector, BuiltIn: d.file.BuiltIn}
 	if spec.ClusterIP != "" {
 		a, err := netip.ParseAddr(spec.ClusterIP)
@@ -55,45 +56,17 @@ func (r *meshReader) readService(d *manifestDocument) error {
 		if p.Port == 0 {
 			return d.Errorf(fmt.Sprintf("spec.ports[%d].port", i), "missing")
 		}
-		s.Ports = append(s.Ports, Port{p.Name, p.Port, portProtocol(p), p.TargetPort, p.TargetPortName})
+		declared := func(protocol string) bool {
+			return strings.HasPrefix(strings.ToLower(cmp.Or(p.AppProtocol, p.Name))+"-", protocol+"-")
+		}
+		s.Ports = append(s.Ports, Port{
+			Name: p.Name, Number: p.Port, Protocol: mesh.PortProtocol(p.Port, p.Name, p.AppProtocol),
+			TLS: declared("https") || declared("tls"), GRPCWeb: declared("grpc-web"),
+			targetPortNumber: p.TargetPort, targetPortName: p.TargetPortName,
+		})
 	}
 	r.services = append(r.services, serviceWithSourceManifest{s, d})
 	return nil
-}
-
-// portProtocol returns the protocol of p by Istio's rules: it uses appProtocol,
-// or else the part of the port's name before the first dash. An unrecognized
-// protocol is detected from the traffic, except on the well-known ports of
-// server-first protocols, which are TCP.
-func portProtocol(p manifest.ServicePortInfo) Protocol {
-	name := p.AppProtocol
-	switch name {
-	case "kubernetes.io/h2c":
-		return HTTP2
-	case "kubernetes.io/ws":
-		return HTTP
-	case "kubernetes.io/wss":
-		return TCP
-	case "":
-		name, _, _ = strings.Cut(p.Name, "-")
-		if p.Name == "grpc-web" || strings.HasPrefix(p.Name, "grpc-web-") {
-			name = "grpc-web"
-		}
-	}
-	switch strings.ToLower(name) {
-	case "http":
-		return HTTP
-	case "http2", "grpc", "grpc-web":
-		return HTTP2
-	case "tcp", "mongo", "redis", "mysql":
-		return TCP
-	case "https", "tls":
-		return TLS
-	}
-	if slices.Contains([]uint16{25, 53, 3306, 27017}, p.Port) {
-		return TCP
-	}
-	return AutoDetectProtocol
 }
 
 // resolveServices assigns a cluster IP to each Service that has none, and

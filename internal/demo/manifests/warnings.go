@@ -2,6 +2,7 @@ package manifests
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,19 +53,35 @@ func (r *meshReader) warnIgnoredField(d *manifestDocument, path string) {
 // that is set and is not among the supported names. The argument path locates m
 // within the manifest d.
 func (r *meshReader) warnUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
-	for _, name := range unsupportedFields(m, supported...) {
+	for _, name := range setFields(m, supported...) {
 		r.warnIgnoredField(d, path+"."+name)
 	}
 }
 
-// unsupportedFields returns the JSON names of the fields of m that are set and
-// are not in supported.
-func unsupportedFields(m proto.Message, supported ...string) []string {
+// warnIstioSettings warns about the labels and annotations of d that change
+// how istiod configures a waypoint.
+func (r *meshReader) warnIstioSettings(d *manifestDocument) {
+	metadata := decodePartialObject(d.UndecodedResource).Metadata
+	for _, key := range slices.Sorted(maps.Keys(metadata.Annotations)) {
+		if strings.HasPrefix(key, "networking.istio.io/") || strings.HasPrefix(key, "ambient.istio.io/") {
+			r.warnIgnoredField(d, "the annotation "+key)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(metadata.Labels)) {
+		if strings.HasPrefix(key, "istio.io/persistent-session") {
+			r.warnIgnoredField(d, "the label "+key)
+		}
+	}
+}
+
+// setFields returns the JSON names of the fields of m that are set, other than
+// those in except.
+func setFields(m proto.Message, except ...string) []string {
 	var names []string
 	message := m.ProtoReflect()
 	fields := message.Descriptor().Fields()
 	for i := range fields.Len() {
-		if f := fields.Get(i); message.Has(f) && !slices.Contains(supported, f.JSONName()) {
+		if f := fields.Get(i); message.Has(f) && !slices.Contains(except, f.JSONName()) {
 			names = append(names, f.JSONName())
 		}
 	}

@@ -2,8 +2,12 @@ package manifests
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
+
+	securityv1 "istio.io/api/security/v1beta1"
+	typev1 "istio.io/api/type/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
@@ -19,21 +23,41 @@ type Plugin struct {
 	Priority   int32
 	ConfigJSON string // JSON
 	FailOpen   bool
-	// TargetServices are the targets in the plugin's namespace. If it is empty,
-	// the plugin applies to every Service that uses the waypoint.
-	TargetServices []string
+
+	source *manifestDocument
+	// targets holds the plugin's targetRefs, which attach as a policy's do.
+	targets *securityv1.AuthorizationPolicy
 }
 
-// AppliesTo reports whether the plugin runs for requests to s.
-func (p *Plugin) AppliesTo(s *Service) bool {
-	return len(p.TargetServices) == 0 || p.Namespace == s.Namespace && slices.Contains(p.TargetServices, s.Name)
+// PluginsFor returns the plugins that run for requests to s. Within a phase,
+// they run in the order of the result.
+func (m *Mesh) PluginsFor(s *Service) []Plugin {
+	all := slices.DeleteFunc(slices.Clone(m.Plugins), func(p Plugin) bool {
+		return !m.Target(s).IsSelectedBy(p.Namespace, p.targets)
+	})
+	order := []string{m.Waypoint.Namespace, rootNamespace, s.Namespace}
+	slices.SortFunc(all, func(p, q Plugin) int {
+		return cmp.Or(cmp.Compare(q.Priority, p.Priority),
+			cmp.Compare(slices.Index(order, p.Namespace), slices.Index(order, q.Namespace)),
+			compareAge(p.source, q.source))
+	})
+	return all
+}
+
+// checkPlugins warns about the plugins that run for no Service.
+func (r *meshReader) checkPlugins() {
+	for _, p := range r.mesh.Plugins {
+		if !r.mesh.Target(r.mesh.Services...).IsSelectedBy(p.Namespace, p.targets) {
+			r.warnf(p.source, "skipped because %s", notTargetedMessage)
+		}
+	}
 }
 
 type targetRef struct {
-	Kind string `json:"kind"`
-	Name string `json:"name"`
-
-	_ struct{} `others:"group namespace"`
+	Group     string `json:"group"`
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
 }
 
 // PluginTargetSelector holds the fields that select where an extension runs. It
@@ -44,7 +68,7 @@ type PluginTargetSelector struct {
 	Selector   manifest.RawJSON `json:"selector"`
 	Match      manifest.RawJSON `json:"match"`
 	Phase      string           `json:"phase"`
-	Priority   int32            `json:"priority"`
+	Priority   *int32           `json:"priority"`
 }
 
 // WasmModule holds the manifest fields that configure a Wasm module. It is
@@ -100,29 +124,33 @@ func (r *meshReader) readTrafficExtension(d *manifestDocument) error {
 func (r *meshReader) addPlugin(
 	d *manifestDocument, a *PluginTargetSelector, wasm *WasmModule, wasmPath, lua string,
 ) error {
-	if a.Selector != nil {
-		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
-		return nil
-	}
-	p := Plugin{Namespace: d.Namespace, Name: d.Name, LuaSource: lua, Phase: a.Phase, Priority: a.Priority}
-	targets := a.TargetRefs
-	if len(targets) == 0 && a.TargetRef != nil {
-		targets = []targetRef{*a.TargetRef}
-	}
-	wholeWaypoint := len(targets) == 0
-	for _, t := range targets {
-		switch {
-		case t.Kind == "Service":
-			p.TargetServices = append(p.TargetServices, t.Name)
-		case t.Kind == "GatewayClass", t.Kind == "Gateway" && r.mesh.Waypoint == Waypoint{d.Namespace, t.Name}:
-			wholeWaypoint = true
-		}
+	refs := a.TargetRefs
+	if len(refs) == 0 && a.TargetRef != nil {
+		refs = []targetRef{*a.TargetRef}
 	}
 	switch {
-	case wholeWaypoint:
-		p.TargetServices = nil
-	case len(p.TargetServices) == 0:
-		r.warnf(d, "skipped because it does not target the waypoint or a Service")
+	case a.Selector != nil:
+		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
+		return nil
+	case len(refs) == 0:
+		r.warnf(d, "skipped because waypoints run only extensions with targetRefs")
+		return nil
+	}
+	p := Plugin{
+		Namespace: d.Namespace, Name: d.Name, LuaSource: lua, Phase: a.Phase, source: d,
+		Priority: math.MinInt32, // istiod runs a plugin without a priority last
+		targets:  &securityv1.AuthorizationPolicy{},
+	}
+	if a.Priority != nil {
+		p.Priority = *a.Priority
+	}
+	for _, t := range refs {
+		p.targets.TargetRefs = append(p.targets.TargetRefs,
+			&typev1.PolicyTargetReference{Group: t.Group, Kind: t.Kind, Namespace: t.Namespace, Name: t.Name})
+	}
+	if !slices.ContainsFunc(refs, func(t targetRef) bool { return t.Kind == "Service" }) &&
+		!r.mesh.Target().IsSelectedBy(d.Namespace, p.targets) {
+		r.warnf(d, "skipped because %s", notTargetedMessage)
 		return nil
 	}
 	switch {

@@ -58,7 +58,7 @@ spec:
     - {name: cart-v2, port: 80, weight: 0}
     filters:
     - type: RequestHeaderModifier
-      requestHeaderModifier: {set: [{name: x-set, value: "100%"}], add: [{name: x-add, value: a}], remove: [x-remove]}
+      requestHeaderModifier: {set: [{name: x-set, value: "100%%"}], add: [{name: x-add, value: a}], remove: [x-remove]}
     - type: ResponseHeaderModifier
       responseHeaderModifier: {set: [{name: x-answer, value: b}]}
   - matches:
