@@ -116,8 +116,8 @@ func (r *relay) send(p message.Chunk, from *bodyFilterChain, source bodyReader) 
 	for r.paused || r.replaying {
 		r.changed.Wait()
 	}
-	r.keepLocked(p)
 	r.complete, r.trailer = from.complete, from.trailer
+	r.keepLocked(p)
 	upstream := r.upstream
 	r.writing = upstream != nil
 	r.mu.Unlock()
@@ -163,7 +163,9 @@ func (r *relay) keepLocked(p message.Chunk) {
 		return
 	}
 	r.chunks.Keep(p)
-	if size <= smallRequestBodyMaxBytes {
+	// The start of an unfinished body is not exempt, because thousands of
+	// stalled uploads would keep that much each.
+	if r.complete && size <= smallRequestBodyMaxBytes {
 		return
 	}
 	shared := r.budget.env.MemoryBudget

@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// smallRequestBodyMaxBytes is the size limit for a small request body. A small
-// body is always kept in memory for retries. If it has fully arrived, the
-// request's own goroutine sends it upstream. A larger body is kept for retries
-// only while the memory budget allows it.
+// smallRequestBodyMaxBytes is the size limit for a small request body. If such a
+// body has fully arrived, the request's own goroutine sends it upstream, and it
+// is always kept for retries. Other bodies are kept only while the memory budget
+// allows it.
 const smallRequestBodyMaxBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
