@@ -208,6 +208,7 @@ func TestFloods(t *testing.T) {
 	stopBystander(t)
 	after, err := proxyproc.CPUTime(n.proxy.PID())
 	testutil.NoError(t, err)
+	n.awaitRecovery("/bystander")
 	attacks := 2 * len(floodAttacks)
 	t.Logf("CPU per attacking connection, with the other client's: %v", (after-before)/time.Duration(attacks))
 	// Measure CPU time rather than wall time, so that other load on the machine
@@ -281,24 +282,19 @@ func requestCountingBackend(onRequest *atomic.Int64) func(net.Conn) {
 // responds to other paths. It calls onRequest for every request except those
 // for /bystander.
 func backendWithRequestCallback(onRequest func(*http.Request)) func(net.Conn) {
-	return func(c net.Conn) {
-		l := &singleConnListener{conns: make(chan net.Conn, 1)}
-		l.conns <- c
-		_ = (&http.Server{ReadHeaderTimeout: time.Minute,
-			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.URL.Path == "/bystander" {
-					fmt.Fprint(w, "hello\n")
-					return
-				}
-				onRequest(r)
-				for r.URL.Path == "/endless" {
-					if _, err := w.Write(bodyPattern); err != nil {
-						return
-					}
-				}
-				<-r.Context().Done()
-			})}).Serve(l) // runs until the process exits
-	}
+	return serve(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/bystander" {
+			fmt.Fprint(w, "hello\n")
+			return
+		}
+		onRequest(r)
+		for r.URL.Path == "/endless" {
+			if _, err := w.Write(bodyPattern); err != nil {
+				return
+			}
+		}
+		<-r.Context().Done()
+	})
 }
 
 // readUntilPingAck reads frames until a PING acknowledgment arrives, and calls

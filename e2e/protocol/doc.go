@@ -13,6 +13,8 @@
 //     and gowaypoint must not forward more requests than Envoy does.
 //   - Abuse: a flooding client is disconnected with the right GOAWAY after a
 //     bounded number of frames, and other clients are not affected.
+//   - Heavy traffic: large headers, bursts and canceled requests of ordinary
+//     clients pass at the chart's default resources (heavy_traffic_test.go).
 //   - Fairness: ten large streams, stalled or flowing, do not block other
 //     streams on the same connection (tunnel_fairness_test.go).
 //   - Session close: a TCP session or a WebSocket closes right after its last

@@ -16,7 +16,7 @@ import (
 // TestLargeHeadersStayWithinMemoryLimit sends many large header blocks that are
 // incomplete or whose requests never get a response. It verifies that a proxy
 // with little memory stays within its limit and still serves another client's
-// small requests.
+// small requests. Afterward, large headers must pass again.
 func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		network string
@@ -34,9 +34,12 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 				"GOMEMLIMIT="+smallMemoryLimit)
 			memory := watchMemory(t, n)
 			stopBystander := startWellBehavedClient(t, n)
-			tc.attack(t, n)
-			time.Sleep(500 * time.Millisecond) // observe the proxy while it holds the requests
-			stopBystander(t)
+			n.during("overload", func(t *testing.T, n *proxyTestEnv) {
+				tc.attack(t, n)
+				time.Sleep(500 * time.Millisecond) // observe the proxy while it holds the requests
+				stopBystander(t)
+			})
+			n.awaitRecovery("/bystander")
 			if peak := memory(); peak > maxAnonymousMemoryBytes {
 				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
 					float64(maxAnonymousMemoryBytes)/1e6)

@@ -31,7 +31,8 @@ const overloadMaxMemoryBytes = 64 << 20 * 9 / 10
 // TestOverloadStaysWithinMemoryLimit overloads a proxy that has 64 MiB. One
 // client exhausts each source of memory use that docs/concepts/memory.md lists.
 // The test verifies that the proxy stays within its limit, and that a client
-// with another address and identity is still served.
+// with another address and identity is still served. Afterward, the first
+// client must be served again.
 func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {
 		name     string
@@ -66,14 +67,18 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
 			stopOtherClient := n.startClientWithOtherIdentity(t)
-			testutil.NoError(t, tc.overload(n))
-			time.Sleep(3 * time.Second) // observe the steady state
-			requests, failed, worst := stopOtherClient()
-			t.Logf("the other client asked %d times, the slowest answer took %v; %d times it got none", requests,
-				worst, len(failed))
-			if len(failed)*100 > requests {
-				t.Errorf("another client got no answer %d times of %d: %v", len(failed), requests, failed[0])
-			}
+			n.during("overload", func(t *testing.T, n *proxyTestEnv) {
+				testutil.NoError(t, tc.overload(n))
+				time.Sleep(3 * time.Second) // observe the steady state
+				requests, failed, worst := stopOtherClient()
+				t.Logf("the other client sent %d requests; %d failed, and the slowest took %v",
+					requests, len(failed), worst)
+				if len(failed)*100 > requests {
+					t.Errorf("%d of another client's %d requests failed, want at most 1%%: %v",
+						len(failed), requests, failed[0])
+				}
+			})
+			n.awaitRecovery("/small")
 			if peak := memory(); peak > overloadMaxMemoryBytes {
 				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, overloadMaxMemoryBytes/1e6)
 			}

@@ -262,6 +262,11 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	}
 }
 
+// maxInterimResponses is the number of 1xx responses that are forwarded for one
+// request; later ones are dropped. Envoy forwards only the first, and Go
+// clients before 1.24 fail at the sixth.
+const maxInterimResponses = 5
+
 // runUpstreamAttempt makes one upstream attempt. It picks an endpoint, gets a
 // stream from the connection pool, sends the request and waits for the response
 // headers. It returns nil if it has forwarded a response to the client, even if
@@ -312,7 +317,11 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		return f
 	}
 	end, f := e.receiveHeaders()
-	for ; f == nil && e.resp.IsInformational(); end, f = e.receiveHeaders() {
+	for interim := 0; f == nil && e.resp.IsInformational(); end, f = e.receiveHeaders() {
+		if interim == maxInterimResponses {
+			continue
+		}
+		interim++
 		// The client has disconnected.
 		if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
 			up.Reset(message.Cancel)

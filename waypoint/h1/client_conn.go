@@ -29,9 +29,9 @@ type ConnWithWaitReadable interface {
 // one goroutine may use it.
 type ClientConn struct {
 	stream
-	request              requestInfo
-	interimResponseCount int  // 1xx responses in this exchange
-	hasStartedExchange   bool // at least one exchange was started
+	request            requestInfo
+	gotInterim         bool // a 1xx response arrived in this exchange
+	hasStartedExchange bool // at least one exchange was started
 }
 
 // NewClientConn returns a ClientConn that takes ownership of c.
@@ -46,7 +46,9 @@ func NewClientConn(c message.TransportConn, o Options) *ClientConn {
 // [ClientConn.Reusable] first.
 func (s *ClientConn) NewStream() message.Stream {
 	s.beginExchange()
-	s.request, s.interimResponseCount, s.hasStartedExchange = requestInfo{}, 0, true
+	s.request = requestInfo{}
+	s.gotInterim = false
+	s.hasStartedExchange = true
 	return s
 }
 
@@ -181,15 +183,13 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 		size, fr, err = s.readRepairedResponse(h, err)
 	}
 	if err == nil && h.IsInformational() {
-		if s.interimResponseCount++; s.interimResponseCount > maxInterimResponses {
-			err = badRequest("too many informational responses")
-		}
+		s.gotInterim = true
 	}
 	if err != nil {
 		switch {
-		case s.interimResponseCount == 0 && looksLikeTLS(s.reader.bufferedBytes()):
+		case !s.gotInterim && looksLikeTLS(s.reader.bufferedBytes()):
 			err = asBadGateway(badRequest(UnexpectedTLSRecordReason))
-		case err == io.EOF && s.interimResponseCount > 0:
+		case err == io.EOF && s.gotInterim:
 			err = truncatedError(err)
 		case err == io.EOF:
 			err = connLostError(err)

@@ -76,11 +76,6 @@ const (
 	// thousand times its size (CVE-2023-39326).
 	maxChunkOverhead = 16 << 10
 
-	// maxInterimResponses limits the number of 1xx responses to one request.
-	// More than a few are never useful, and a backend could send them forever.
-	// HTTP/2 has the same limit.
-	maxInterimResponses = 16
-
 	// maxBodyDrainBytes is how many bytes of an unread request body are
 	// discarded to keep the connection open. It is roughly the amount that a
 	// client has in flight when the response reaches it. Beyond that, a new

@@ -17,7 +17,7 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 		t.Error("there is no limit")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
-	for range maxExtraControlFrameQuota {
+	for range maxBonusTokens {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)
 		}

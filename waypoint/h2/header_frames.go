@@ -309,12 +309,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	if b.malformedReason != "" {
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
-	if !final {
-		if v.informationalResponseCount++; int(
-			v.informationalResponseCount) > c.opts.AbuseLimits.MaxInformationalResponses {
-			return head, c.resetForPeerError(s, message.EnhanceYourCalm, "too many informational responses")
-		}
-	} else {
+	if final {
 		v.finalHeadersSeen, v.isTunnel, v.responseMustHaveNoBody = true, tunnel, bodiless
 		if !bodiless {
 			v.contentLength = b.contentLength
@@ -324,6 +319,10 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		}
 	}
 	v.mu.Lock()
+	if !final && v.nextUnreadHeaders != nil && len(v.queuedHeads)+1 >= c.opts.AbuseLimits.MaxInformationalResponses {
+		v.mu.Unlock()
+		return head, nil
+	}
 	v.responseStarted = true
 	switch {
 	case v.err != nil: // the stream was reset concurrently

@@ -149,10 +149,12 @@ type Limits struct {
 	// They count RST_STREAM frames from the peer (CVE-2023-44487, "rapid
 	// reset") and streams reset locally because of a peer error (CVE-2025-8671,
 	// "MadeYouReset"). A reset by the peer does not count once response data
-	// has been sent. Each completed stream allows one more reset.
+	// has been sent. Each completed stream allows one more reset, at any later
+	// time, so that a client's deadlines may expire while a backend is slow.
 	//
 	// The defaults are 500, which is Envoy's threshold for premature resets,
-	// and 50.
+	// and 50, which is 100 concurrent streams that live as long as Envoy
+	// requires.
 	MaxStreamResetBurst int
 	ResetsPerSecond     int
 
@@ -175,9 +177,9 @@ type Limits struct {
 	// as in Envoy.
 	MaxQueuedControlFrames int
 
-	// MaxInformationalResponses is the maximum number of 1xx responses to one
-	// request. Each one stays in memory until it is read, and more than a few
-	// are never useful. The default is 16.
+	// MaxInformationalResponses is the maximum number of unread 1xx responses
+	// to one request. Further ones are discarded, because each stays in memory
+	// until it is read. The default is 16.
 	MaxInformationalResponses int
 }
 
@@ -198,7 +200,7 @@ func (l Limits) withDefaults() Limits {
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// bonusTokens holds the tokens earned by sending data, which are spent
+	// bonusTokens holds the tokens earned by useful work, which are spent
 	// first. They are not capped by burst, because a client that reads a large
 	// download in small reads may respond to one window of DATA with thousands
 	// of WINDOW_UPDATEs before it receives more.
@@ -229,6 +231,8 @@ func (b *tokenBucket) take(n int) bool {
 
 func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
+func (b *tokenBucket) earn(n int64) { b.bonusTokens = int(min(int64(b.bonusTokens)+n, maxBonusTokens)) }
+
 // controlFrameQuotaPerDataFrame is how many extra control frames, such as
 // WINDOW_UPDATE, the peer may send for each frame of data without hitting the
 // control frame rate limit.
@@ -247,21 +251,15 @@ const controlFrameQuotaPerDataFrame = 20
 // allows further updates, without end.
 const minDataFrameSizeToRaiseQuota = 1 << 10
 
-// maxExtraControlFrameQuota caps the allowance of control frames that a peer
-// can accumulate. The allowance grows with each DATA frame sent to the peer.
-// The cap permits two WINDOW_UPDATE frames, for the stream and the connection,
-// for every 4 KiB of the largest possible window (2 GiB).
-const maxExtraControlFrameQuota = 1 << 20
+// maxBonusTokens caps the allowance that a peer can accumulate. It permits two
+// WINDOW_UPDATE frames, for the stream and the connection, for every 4 KiB of
+// the largest possible window (2 GiB).
+const maxBonusTokens = 1 << 20
 
 // rateLimitControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
-	if sent := c.writer.dataFramesSent.Swap(0); sent > 0 {
-		c.controlFrameLimiter.bonusTokens = int(
-			min(int64(c.controlFrameLimiter.bonusTokens)+
-				sent*controlFrameQuotaPerDataFrame,
-				maxExtraControlFrameQuota))
-	}
+	c.controlFrameLimiter.earn(c.writer.dataFramesSent.Swap(0) * controlFrameQuotaPerDataFrame)
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")
 	}
@@ -271,9 +269,7 @@ func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
 // rateLimitStreamReset counts a stream reset that the peer sent or caused. It
 // returns a connection error if the reset rate limit is exceeded.
 func (c *Conn) rateLimitStreamReset() error {
-	if done := c.completedStreams.Swap(0); done > 0 {
-		c.resetLimiter.refill(int(min(done, 1<<20)))
-	}
+	c.resetLimiter.earn(c.completedStreams.Swap(0))
 	if !c.resetLimiter.take(1) {
 		return newConnError(message.EnhanceYourCalm, "too many streams were reset")
 	}

@@ -82,15 +82,14 @@ type streamReceiveState struct {
 	isClosedForReadingOnly bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
-	handlerNotStarted          bool // server only; handler not started yet
-	queuedForWakeup            bool // listed in reader.streamsToWake
-	finalHeadersSeen           bool // non-1xx headers have arrived
-	isTunnel                   bool // only DATA frames are allowed
-	responseMustHaveNoBody     bool // a 204, a 304 or a response to HEAD
-	informationalResponseCount uint16
-	zeroCopyReadBuffer         *chunk
-	contentLength              int64 // -1 if unknown
-	bodyBytes                  int64 // received so far
+	handlerNotStarted      bool // server only; handler not started yet
+	queuedForWakeup        bool // listed in reader.streamsToWake
+	finalHeadersSeen       bool // non-1xx headers have arrived
+	isTunnel               bool // only DATA frames are allowed
+	responseMustHaveNoBody bool // a 204, a 304 or a response to HEAD
+	zeroCopyReadBuffer     *chunk
+	contentLength          int64 // -1 if unknown
+	bodyBytes              int64 // received so far
 }
 
 type queuedHeaderBlock struct {
