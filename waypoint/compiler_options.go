@@ -26,6 +26,7 @@ func (s *Server) compilerOptions() config.Options {
 	return config.Options{
 		EnableFilterChainWarming: !s.cfg.dryRun,
 		LocalPeerBaggageHeader:   baggage,
+		DryRunProber:             out.dryRuns,
 		CheckSecret: func(name string) error {
 			s.secrets.MarkSecretRequired(name) // reads file-based secrets
 			return s.secrets.SecretError(name)

@@ -40,6 +40,7 @@ type telemetryOutputs struct {
 	callerRateLimits    *callerlimit.RateLimiterStore
 	denialAndFailureLog *eventlog.RateLimitedLog // denials and failures
 	denialLogger        *rbac.DenialLogger
+	dryRuns             *rbac.DryRuns
 	failureLog          *diagnosis.Log
 	liveRequestTap      tap.Tap
 }

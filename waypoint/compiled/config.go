@@ -48,6 +48,22 @@ func (p *Config) ServingChain(c *Chain) *Chain {
 	return c
 }
 
+// EachFilter calls f with each network and HTTP filter of the chains that serve
+// traffic inside tunnels.
+func (p *Config) EachFilter(f func(any)) {
+	p.EachChain(func(c *Chain) {
+		c = p.ServingChain(c)
+		for _, n := range c.NetworkFilters {
+			f(n)
+		}
+		if c.HTTP != nil {
+			for i := range c.HTTP.Filters {
+				f(c.HTTP.Filters[i].HTTPFilter)
+			}
+		}
+	})
+}
+
 // A PendingResource is a resource that a filter chain needs and that has not
 // arrived yet.
 type PendingResource struct {

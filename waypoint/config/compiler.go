@@ -21,6 +21,8 @@ type Options struct {
 	// neither registered nor known to be safe to skip makes its chain fail
 	// closed.
 	FilterRegistry filter.CompilerRegistry
+	// DryRunProber measures dry-run policies. It may be nil.
+	DryRunProber filter.DryRunProber
 	// RouteOptions holds the base options for compiling routes and local reply
 	// configuration. Each chain adds its own settings to a copy.
 	RouteOptions route.Options

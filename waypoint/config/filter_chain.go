@@ -121,6 +121,7 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 		c.addError("use_proxy_proto is not supported")
 	}
 	c.compileNetworkFilters(fc.GetFilters())
+	c.addDryRunProbe()
 	c.chainBeingBuilt.dependencies = c.dependencyRecorder.dependenciesSoFar
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
 		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.protosFromOtherResources, fc)...))

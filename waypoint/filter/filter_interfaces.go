@@ -16,6 +16,14 @@ type FilterWithAuthzPolicies interface {
 	AuthzPolicyNames() []string
 }
 
+// A DryRunProber creates the filter that measures the dry-run policies of the
+// named chain. Each method returns that filter and the index in filters at which
+// to insert it. The filter is nil if the chain has no dry-run policy.
+type DryRunProber interface {
+	HTTPProbe(chain string, filters []HTTPFilter) (HTTPFilter, int)
+	NetworkProbe(chain string, filters []NetworkFilter) (NetworkFilter, int)
+}
+
 // NetworkFilter is a network filter instance at one position in a filter chain.
 type NetworkFilter interface {
 	Name() string

@@ -41,6 +41,7 @@
 //     policy.<name>.* counters.
 //   - A metric of decisions by policy, which Envoy does not have. See
 //     [metrics.Decisions].
+//   - Metrics of what dry-run policies would change. See [DryRuns].
 //   - One line of JSON to [Options.AuditWriter] for each decision that
 //     audit_logging_options selects.
 //
@@ -74,10 +75,12 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	rules "github.com/gowaypoint/gowaypoint/authz/rbac"
+	"github.com/gowaypoint/gowaypoint/authz/x/dryrun"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 )
 
@@ -126,7 +129,7 @@ func newHTTPFilter(
 	if err != nil {
 		return nil, err
 	}
-	return &httpFilter{newRBACFilterCore(base, name, compiled, o)}, nil
+	return &httpFilter{newRBACFilterCore(base, name, c, compiled, o)}, nil
 }
 
 func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
@@ -209,14 +212,28 @@ type commonRBACFilter struct {
 	enforcedCounters, shadowCounters *decisionCounters
 	auditWriter                      io.Writer
 	denialLogger                     *DenialLogger
+	// decides is true for ALLOW and DENY rules, which digest identifies.
+	decides bool
+	digest  dryrun.Digest
+}
+
+// A ruleConfig is the configuration of either RBAC filter.
+type ruleConfig interface {
+	GetRules() *rbacv3.RBAC
+	GetShadowRules() *rbacv3.RBAC
 }
 
 // newRBACFilterCore returns the state that the HTTP and network RBAC filters
-// have in common, for the compiled rules f. The argument base is the prefix of
-// the filter's counter names.
-func newRBACFilterCore(base string, name filter.ConfiguredFilterName, f *rules.Filter, o Options) commonRBACFilter {
+// have in common, for the rules f that were compiled from c. The argument base
+// is the prefix of the filter's counter names.
+func newRBACFilterCore(
+	base string, name filter.ConfiguredFilterName, c ruleConfig, f *rules.Filter, o Options,
+) commonRBACFilter {
 	base += "rbac."
+	digest, decides := dryrun.Sum(c.GetRules(), c.GetShadowRules())
 	return commonRBACFilter{
+		digest:               digest,
+		decides:              decides && f.ShadowRulesStatPrefix != extAuthzStatPrefix,
 		ConfiguredFilterName: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
 		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),

@@ -33,7 +33,7 @@ func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFil
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
 			return &networkFilter{
-					newRBACFilterCore(base, filter.ConfiguredFilterName(name), compiled, o), readsServerName(c),
+					newRBACFilterCore(base, filter.ConfiguredFilterName(name), c, compiled, o), readsServerName(c),
 				},
 				nil
 		},

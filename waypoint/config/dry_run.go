@@ -1,0 +1,30 @@
+package config
+
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// addDryRunProbe inserts the filter that measures dry-run policies, if the chain
+// has any. It builds a new list, because other chains share the original one.
+func (c *filterChainCompiler) addDryRunProbe() {
+	chain := c.chainBeingBuilt.runtimeChain
+	prober := c.dependencyRecorder.opt.DryRunProber
+	switch {
+	case prober == nil:
+	case chain.HTTP != nil:
+		filters := make([]filter.HTTPFilter, len(chain.HTTP.Filters))
+		for i, f := range chain.HTTP.Filters {
+			filters[i] = f.HTTPFilter
+		}
+		if p, i := prober.HTTPProbe(chain.Name, filters); p != nil {
+			chain.HTTP.Filters = slices.Insert(slices.Clip(chain.HTTP.Filters), i, compiled.NewFilter(p))
+		}
+	case chain.TCP != nil:
+		if p, i := prober.NetworkProbe(chain.Name, chain.NetworkFilters); p != nil {
+			chain.NetworkFilters = slices.Insert(slices.Clip(chain.NetworkFilters), i, p)
+		}
+	}
+}

@@ -1,0 +1,128 @@
+package rbac
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/dryrun"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A probe is a filter that evaluates all ALLOW and DENY policies of its chain
+// twice: as they are, and as if the dry-run policies were enforced. It counts
+// the pair of decisions and changes nothing.
+//
+// The RBAC filters cannot do that themselves, because the first one that denies
+// a request ends it.
+type probe struct {
+	runs    *DryRuns
+	target  dryRunTarget
+	filters []*commonRBACFilter
+}
+
+// HTTPProbe implements [filter.DryRunProber].
+func (d *DryRuns) HTTPProbe(chain string, filters []filter.HTTPFilter) (filter.HTTPFilter, int) {
+	if p, i := newProbe(d, chain, "http", filters); p != nil {
+		return p, i
+	}
+	return nil, 0
+}
+
+// NetworkProbe implements [filter.DryRunProber].
+func (d *DryRuns) NetworkProbe(chain string, filters []filter.NetworkFilter) (filter.NetworkFilter, int) {
+	if p, i := newProbe(d, chain, "tcp", filters); p != nil {
+		return p, i
+	}
+	return nil, 0
+}
+
+// newProbe returns the probe for a chain and the index of the first filter that
+// it covers. The probe is nil if the chain has no dry-run policy.
+func newProbe[F any](d *DryRuns, chain, protocol string, filters []F) (_ *probe, first int) {
+	var covered []*commonRBACFilter
+	var digests []dryrun.Digest
+	for i, f := range filters {
+		r, ok := any(f).(interface{ common() *commonRBACFilter })
+		if !ok || !r.common().decides {
+			continue
+		}
+		if covered == nil {
+			first = i
+		}
+		covered = append(covered, r.common())
+		digests = append(digests, r.common().digest)
+	}
+	service, ok := calledService(chain)
+	if !ok || !slices.ContainsFunc(covered, func(f *commonRBACFilter) bool { return f.isDryRun() }) {
+		return nil, 0
+	}
+	return &probe{d, dryRunTarget{service, protocol, dryrun.Version(digests)}, covered}, first
+}
+
+func (j *commonRBACFilter) common() *commonRBACFilter { return j }
+
+func (p *policySets) isDryRun() bool {
+	return p.Shadow != nil && strings.HasPrefix(p.ShadowRulesStatPrefix, dryRunStatPrefix)
+}
+
+// calledService returns the host of the Service that a filter chain serves, or ""
+// for the chains of pod addresses. The result ok is false for other chains.
+func calledService(chain string) (host string, ok bool) {
+	if strings.HasPrefix(chain, "direct-") {
+		return "", true
+	}
+	// The name is inbound-vip|PORT|PROTOCOL|HOST.
+	parts := strings.Split(chain, "|")
+	return parts[len(parts)-1], len(parts) == 4
+}
+
+// Name returns "", because a probe has no configuration.
+func (*probe) Name() string { return "" }
+
+// Request implements [filter.HTTPFilter].
+func (p *probe) Request(x *filter.Exchange) filter.FilterChainAction {
+	q := newHTTPRequestAttributes(x)
+	defer q.release()
+	p.count(q)
+	return filter.Continue
+}
+
+// Connect implements [filter.NetworkFilter].
+func (p *probe) Connect(c *filter.Conn) *filter.Denial {
+	q := newConnQuery(c)
+	defer q.release()
+	p.count(q)
+	return nil
+}
+
+func (p *probe) count(q *requestAttributes) {
+	var stages [4]authz.Stage // istiod generates at most three
+	chain := authz.Chain(stages[:0])
+	for _, f := range p.filters {
+		sets := &f.policySets
+		if q.exchange != nil {
+			if r, ok := q.exchange.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
+				sets = &r.policySets
+			}
+		}
+		stage := authz.Stage{Enforced: sets.Enforced}
+		if sets.isDryRun() {
+			stage.Shadow = sets.Shadow
+		}
+		chain = append(chain, stage)
+	}
+	call := dryRunCall{
+		dryRunTarget:  p.target,
+		allowed:       chain.Decide(&q.authzRequest).Allowed,
+		dryRunAllowed: chain.DecideAsEnforced(&q.authzRequest).Allowed,
+	}
+	call.client, _ = q.FilterState(filter.PeerPrincipalKey)
+	if p.target.service == "" {
+		if w := p.runs.lookupPeer(q.conn.LocalAddr.Addr()); w != nil {
+			call.namespace = w.Namespace
+			call.workload = w.Workload
+		}
+	}
+	p.runs.counter(call).Add(1)
+}
