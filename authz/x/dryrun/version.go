@@ -7,8 +7,10 @@ package dryrun
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"maps"
 	"slices"
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
@@ -31,23 +33,18 @@ const Overflow = "other"
 type Digest [sha256.Size]byte
 
 // Sum returns the digest of a filter's enforced and dry-run rules, either of
-// which may be nil. The result ok is false if the rules neither allow nor deny.
+// which may be nil. Enforcing a dry-run policy does not change the digest. The
+// result ok is false if the rules neither allow nor deny.
 func Sum(enforced, shadow *rbacv3.RBAC) (d Digest, ok bool) {
-	h := sha256.New()
-	for _, rules := range []*rbacv3.RBAC{enforced, shadow} {
-		if rules == nil || rules.GetAction() == rbacv3.RBAC_LOG {
-			h.Write([]byte{0})
-			continue
-		}
-		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(rules)
-		if err != nil {
-			return d, false
-		}
-		sum := sha256.Sum256(b)
-		h.Write(append([]byte{1}, sum[:]...))
-		ok = true
+	first := cmp.Or(enforced, shadow)
+	if first == nil || first.GetAction() == rbacv3.RBAC_LOG {
+		return d, false
 	}
-	return Digest(h.Sum(nil)), ok
+	all := &rbacv3.RBAC{Action: first.GetAction(), Policies: map[string]*rbacv3.Policy{}}
+	maps.Copy(all.Policies, enforced.GetPolicies())
+	maps.Copy(all.Policies, shadow.GetPolicies())
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(all)
+	return sha256.Sum256(b), err == nil
 }
 
 // Version returns the value of the label policy_version for a filter chain with
