@@ -82,8 +82,9 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 		},
 		{"a pod IP", filesFromManifests(base), podIP, exitDenied, "DENY"},
 		{
-			"a pod IP of a headless Service", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel),
-				serviceYAML("cart", "clusterIP: None, "), own, web, cart), podIP, exitOK, "ALLOW",
+			// On an HTTP port, the client's sidecar finds the Service by its name.
+			"a pod IP of a headless HTTP Service", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel),
+				serviceYAML("cart", "clusterIP: None, "), own, web, cart), podIP, exitDenied, "no mTLS identity",
 		},
 		{
 			"diff sees DISABLE", diffInputFiles(base, peerAuthnYAML("p", disable)), "diff a.yaml b.yaml", exitDenied,
