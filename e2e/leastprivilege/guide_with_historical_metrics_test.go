@@ -145,7 +145,7 @@ func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 	payments := ready + " --for ServiceEntry/shop/payments"
 	w.assertExitCodeAndOutput(payments, 0)
 	w.assertExitCodeAndOutput(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL",
-		"Prometheus has no metrics for the waypoint from")
+		"Prometheus has no metrics for the waypoint shop/waypoint from")
 	w.writeFile("jobs/jobs.yaml",
 		cronJobYAML("report", "0 3 1 * *")+cronJobYAML("nightly", "@daily")+cronJobYAML("front", "@yearly"))
 	w.assertExitCodeAndOutput(payments+" -f jobs/", 2, "CronJob web/report")

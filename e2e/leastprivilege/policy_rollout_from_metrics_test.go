@@ -106,10 +106,18 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 
 	w.writeFile("paths/policy.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
-metadata: {name: no-admin}
+metadata: {name: no-admin, annotations: {istio.io/dry-run: "true"}}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
 	fake.Eventually(t, "CANNOT TELL", func() error {
-		return w.runAndCheckExitCodeAndOutput(ready+" -f paths/", 2, "CANNOT TELL", "depends on the path")
+		return w.runAndCheckExitCodeAndOutput(ready+" -f paths/", 2, "CANNOT TELL", "is evaluating other policies")
+	})
+	// Once the waypoint has the policy, it measures what the path rule would do.
+	m.Istiod.Apply(w.readFile("paths/policy.yaml"))
+	ready += " -f paths/"
+	fake.Eventually(t, "READY with a rule on paths", func() error {
+		callEcho(t, m, "curl")
+		callEcho(t, m, "sleep")
+		return w.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
 	})
 
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {

@@ -18,7 +18,7 @@ func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
 	found := false
 	for i := range out.Policies {
 		p := &out.Policies[i]
-		if dry, err := strconv.ParseBool(p.Annotations[istio.DryRun]); dry && err == nil {
+		if IsDryRun(&p.Policy) {
 			p.Annotations, found = maps.Clone(p.Annotations), true
 			delete(p.Annotations, istio.DryRun)
 		}
@@ -27,4 +27,19 @@ func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
 		return nil
 	}
 	return &out
+}
+
+// WithPolicies returns a copy of s that has the given policies instead of its
+// own.
+func (s *Set) WithPolicies(policies []Policy) *Set {
+	c := s.Clone("", nil)
+	c.parsedMeshResources = s.parsedMeshResources
+	c.Policies = policies
+	return c
+}
+
+// IsDryRun reports whether p has the istio.io/dry-run annotation.
+func IsDryRun(p *istio.Policy) bool {
+	dry, err := strconv.ParseBool(p.Annotations[istio.DryRun])
+	return dry && err == nil
 }

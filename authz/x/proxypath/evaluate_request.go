@@ -132,6 +132,11 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 	return out, nil
 }
 
+// EvaluateAt evaluates q at p alone.
+func (j *Evaluator) EvaluateAt(p *Proxy, q query.Query) (ProxyResult, error) {
+	return j.evaluateAtProxy(p, &q)
+}
+
 // evaluateAtProxy evaluates q at p, and applies the changes that p's JWT filter
 // makes to q.
 func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {

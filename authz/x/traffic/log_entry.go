@@ -90,6 +90,11 @@ type LogEntry struct {
 	// that summarizes metrics.
 	destinationNamespace string
 	destinationWorkload  istio.Object
+	// sourceWorkload and waypoint are the NAMESPACE/NAME of such an entry's client
+	// and reporting waypoint. mayBeRouted is true if its destination is the one
+	// that a route chose.
+	sourceWorkload, waypoint string
+	mayBeRouted              bool
 	// serviceHostIsFromWaypointRoute is true if ServiceHost was taken from a
 	// waypoint's route, which may have sent the request to a different Service
 	// than the one that was called.

@@ -71,11 +71,15 @@ type ReadStats struct {
 	// ObservedTimeRanges describe the periods covered by the output of
 	// "waypoint authz observe".
 	ObservedTimeRanges []ObservationWindow
+	// DamagedCallFiles lists the files of that output that are truncated or have a
+	// line that could not be parsed.
+	DamagedCallFiles []string
 }
 
 // A LogReader parses access logs, one file after another, and accumulates
 // statistics about them.
 type LogReader struct {
+	hasCalls        bool // the current file has output of "waypoint authz observe"
 	Stats           ReadStats
 	textLogFormats  []*TextLogFormat
 	jsonFieldMapper *jsonFieldMapper
@@ -117,6 +121,17 @@ func NewLogReader(o LogReaderOptions) (*LogReader, error) {
 // valid only until onEntry returns. The log may be compressed with gzip or
 // bzip2.
 func (r *LogReader) Read(name string, log io.Reader, onEntry func(*LogEntry)) error {
+	faults := func() int { return r.Stats.UnparsedLines + len(r.Stats.TruncatedFiles) }
+	before := faults()
+	r.hasCalls = false
+	err := r.read(name, log, onEntry)
+	if r.hasCalls && faults() > before {
+		r.Stats.DamagedCallFiles = append(r.Stats.DamagedCallFiles, name)
+	}
+	return err
+}
+
+func (r *LogReader) read(name string, log io.Reader, onEntry func(*LogEntry)) error {
 	plain, err := decompress(bufio.NewReaderSize(log, 1<<16))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)

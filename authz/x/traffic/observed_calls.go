@@ -54,9 +54,12 @@ type ClientDestinationPair struct {
 	// SourceWorkload may name the client as NAMESPACE/NAME.
 	ClientIdentity string `json:"source"`
 	SourceWorkload string `json:"sourceWorkload,omitempty"`
+	// Waypoint is the NAMESPACE/NAME of the reporting waypoint, if it is known.
+	Waypoint string `json:"waypoint,omitempty"`
 	// Namespace is the destination's namespace. Service is its host name, or
-	// empty for a call to a pod's own address. Workload is set if the reporter
-	// is the destination.
+	// empty for a call to a pod's own address. Workload is set for such a call,
+	// and if the reporter is the destination. All are empty if a waypoint
+	// responded by itself.
 	Namespace string `json:"namespace"`
 	Service   string `json:"service,omitempty"`
 	Workload  string `json:"workload,omitempty"`
@@ -70,6 +73,9 @@ type ObservedTrafficSummary struct {
 	ClientDestinationPair
 	// Denied is true if every request or connection was denied.
 	Denied bool `json:"denied,omitempty"`
+	// Called is true if the client is known to have called this destination.
+	// Otherwise, a waypoint's route may have chosen it.
+	Called bool `json:"called,omitempty"`
 	// Count is the estimated number of requests or connections. It is at least 1.
 	Count int `json:"count"`
 	// FirstSeen is the end of the first query step in which Prometheus has data
@@ -84,9 +90,13 @@ func (c *ObservedTrafficSummary) ToLogEntry() *LogEntry {
 		RequestCount:         c.Count,
 		destinationNamespace: c.Namespace,
 	}
-	e.ClientIdentity, e.IsTCPConnection = c.ClientIdentity, c.Protocol == "tcp"
-	if e.loggedByDestinationProxy = c.MetricReporter ==
-		ReporterDestination; e.loggedByDestinationProxy && c.Workload != "" {
+	e.ClientIdentity = c.ClientIdentity
+	e.IsTCPConnection = c.Protocol == "tcp"
+	e.loggedByDestinationProxy = c.MetricReporter == ReporterDestination
+	e.sourceWorkload = c.SourceWorkload
+	e.waypoint = c.Waypoint
+	e.mayBeRouted = !e.loggedByDestinationProxy && !c.Called
+	if c.Workload != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
 	e.protocolUnknown = e.loggedByDestinationProxy && e.IsTCPConnection
@@ -130,6 +140,7 @@ func isOutputOfObserveCommand(v map[string]any) bool {
 // services, it is converted to a LogEntry and passed to onEntry. The result is
 // the number of valid lines read, 1 or 0.
 func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*LogEntry)) int {
+	r.hasCalls = true
 	if v["format"] != ObservedCallsFormatID {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.currentFileName, r.lineNumber,
 			v["format"], ObservedCallsFormatID)

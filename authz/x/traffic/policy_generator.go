@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strconv"
@@ -35,6 +36,15 @@ type PolicyGenerator struct {
 	// portsByDestination holds the ports that each client used, per
 	// destination. Zero represents an unknown port.
 	portsByDestination map[generatedPolicyTarget]map[string][]uint16
+	scrapePorts        map[generatedPolicyTarget][]uint16
+
+	routes *Attribution
+	// routed holds the calls that may have come through a route. called has the
+	// destinations that each client is known to have called.
+	routed []routedCall
+	called map[calledKey]bool
+	// guessed holds the clients that a policy admits because of such a call.
+	guessed map[istio.Object][]string
 }
 
 // A generatedPolicyTarget identifies what one generated policy protects: either
@@ -103,6 +113,23 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 	service, ok := e.Destination(s.Mesh)
 	if !ok && e.ServiceHost == "" && e.destinationWorkload.Name == "" {
 		service = s.DefaultService
+	}
+	if s.Mesh != nil && !e.WasDenied && e.RequestCount > 0 && !e.loggedByDestinationProxy {
+		if service, ok = s.calledDestination(e, service); !ok {
+			return
+		}
+	}
+	s.addTo(e, service)
+}
+
+// addTo is like Add, for a request to the given destination.
+func (s *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
+	if port := e.ScrapePort(s.Mesh); port != 0 && !e.WasDenied {
+		s.addScrape(generatedPolicyTarget{service, true}, port)
+		return
+	}
+	if service.Kind == "Workload" && len(s.findServiceInManifests(service).Selector) == 0 {
+		service = istio.Object{} // no selector can name it
 	}
 	if reason := skipReason(e, service); reason != "" {
 		s.recordSkipped(reason, e)
@@ -293,6 +320,16 @@ type GeneratedPolicy struct {
 	// not allow, and AllowedRareRequests lists those that they do.
 	RareRequestsNotAllowed []ObservedRequest `json:"rare,omitempty"`
 	AllowedRareRequests    []ObservedRequest `json:"rareAllowed,omitempty"`
+	// GuessedClients lists the clients that may have called another Service, whose
+	// route leads to the same backend.
+	GuessedClients []string `json:"guessed,omitempty"`
+	// Replaces and Overlaps name the enforced ALLOW policies of the same proxy, as
+	// NAMESPACE/NAME. Those in Overlaps apply to other destinations too.
+	Replaces []string `json:"replaces,omitempty"`
+	Overlaps []string `json:"overlaps,omitempty"`
+	// KeptRules, if not nil, is written instead of Rules. It holds the rules of those
+	// policies, limited to the clients in Rules, in the JSON form of Istio's API.
+	KeptRules []json.RawMessage `json:"keptRules,omitzero"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
@@ -303,6 +340,8 @@ type GeneratedRule struct {
 	Principals   []string              `json:"principals,omitempty"`
 	Operations   []PolicyRuleOperation `json:"operations"`
 	RequestCount int                   `json:"requests"`
+	// Scrape is true for a rule that opens a metrics port to every client.
+	Scrape bool `json:"scrape,omitempty"`
 }
 
 // A PolicyRuleOperation is a set of methods on a set of paths or, for non-HTTP
@@ -326,13 +365,18 @@ type ObservedRequest struct {
 
 // Policies returns the generated policies, sorted by Service.
 func (s *PolicyGenerator) Policies() []GeneratedPolicy {
+	s.addRoutedCalls()
 	all := map[generatedPolicyTarget]map[observedRequestKey]int{}
+	for to := range s.scrapePorts {
+		all[to] = map[observedRequestKey]int{}
+	}
 	for k, n := range mergeSimilarPathsIntoWildcards(s.requestCounts, maxSegmentValuesBeforeWildcard) {
 		if all[k.destination] == nil {
 			all[k.destination] = map[observedRequestKey]int{}
 		}
 		all[k.destination][k] = n
 	}
+	s.addWorkloadWaypoints(all)
 	services := map[string]istio.Object{}
 	for to := range all {
 		services[manifest.ObjectName(to.Object)] = to.Object
@@ -340,6 +384,9 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	var out []GeneratedPolicy
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		out = append(out, s.policiesFor(services[name], all)...)
+	}
+	for i := range out {
+		s.relateToExisting(&out[i])
 	}
 	return out
 }

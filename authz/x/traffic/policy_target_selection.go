@@ -4,15 +4,24 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // findServiceInManifests returns the Service or ServiceEntry o from the input,
-// or nil if it is missing.
+// or nil if it is missing. A workload is treated as a Service that selects it.
 func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
+	}
+	for _, w := range s.Mesh.Workloads(o.Namespace) {
+		if o.Kind == "Workload" && w.Name == o.Name {
+			labels := maps.Clone(w.Labels)
+			delete(labels, "pod-template-hash")
+			delete(labels, "controller-revision-hash")
+			return &istio.Service{Object: o, Selector: labels}
+		}
 	}
 	return s.Mesh.Service(o)
 }
@@ -22,6 +31,9 @@ func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service 
 // returns the destination port as the enforcing proxy sees it, or 0 if that
 // port is unknown.
 func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generatedPolicyTarget, uint16) {
+	if o.Kind == "Gateway" {
+		return generatedPolicyTarget{o, false}, e.Port
+	}
 	svc := s.findServiceInManifests(o)
 	// Sidecars and gateways bypass waypoints.
 	to := generatedPolicyTarget{
@@ -95,14 +107,15 @@ func (s *PolicyGenerator) policiesFor(
 	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
 ) (out []GeneratedPolicy) {
 	svc, name := s.findServiceInManifests(o), o.Name
-	if o.Kind == "ServiceEntry" {
-		name += "-serviceentry" // A Service may have the same name.
+	if o.Kind != "Service" {
+		name += "-" + strings.ToLower(o.Kind) // A Service may have the same name.
 	}
 	atWaypoint, atPods := generatedPolicyTarget{o, false}, generatedPolicyTarget{o, true}
 	if all[atWaypoint] != nil {
 		p := s.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
-		p.LeavesPodsUnprotected = all[atPods] == nil &&
+		p.GuessedClients = s.guessed[o]
+		p.LeavesPodsUnprotected = all[atPods] == nil && o.Kind != "Gateway" &&
 			(svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
 		out, name = append(out, p), name+"-pods"
 	}
@@ -117,6 +130,9 @@ func (s *PolicyGenerator) policiesFor(
 	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", s.usesZtunnel(atPods), waypoint
 	if svc != nil {
 		p.Selector = svc.Selector
+	}
+	if ports := s.scrapePorts[atPods]; ports != nil {
+		p.Rules = append(p.Rules, GeneratedRule{Operations: []PolicyRuleOperation{{Ports: formatPorts(ports)}}, Scrape: true})
 	}
 	if waypoint != "" {
 		p.Rules = slices.Insert(p.Rules, 0,

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 
+	"sigs.k8s.io/yaml"
+
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
@@ -18,10 +20,10 @@ import (
 // the number of skipped requests per reason.
 func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) error {
 	var b strings.Builder
-	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
-		"you apply them.\n")
+	b.WriteString("# These policies allow only the observed traffic. Other ALLOW policies add to them. Review them " +
+		"before you apply them.\n")
 	if slices.ContainsFunc(policies, func(p GeneratedPolicy) bool {
-		return slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool { return len(r.Principals) == 0 })
+		return slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool { return len(r.Principals) == 0 && !r.Scrape })
 	}) {
 		b.WriteString("# The log has no client identities, so rules without \"from\" allow ALL clients. To log " +
 			"identities, add to accessLogFormat:\n" +
@@ -77,12 +79,26 @@ func (p *GeneratedPolicy) writeYAML(b *strings.Builder) {
 		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
 			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n",
 			p.ProtectedResourceName)
+	} else if p.Service.Kind == "Gateway" {
+		fmt.Fprintf(b, "---\n# Restricts calls to pod addresses through %s.\n"+
+			"# It also applies to every Service of the waypoint: its clients may call them all, and a Service\n"+
+			"# without a policy of its own denies all others.\n", p.ProtectedResourceName)
 	} else {
 		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.ProtectedResourceName)
 	}
 	if p.LeavesPodsUnprotected {
 		b.WriteString(
 			"# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
+	}
+	for _, client := range p.GuessedClients {
+		fmt.Fprintf(b, "# %s may have called another Service instead: the metrics do not show which route it took.\n", client)
+	}
+	for _, name := range p.Replaces {
+		fmt.Fprintf(b, "# Replaces %s and keeps its restrictions. Delete that policy once this one is enforced.\n", name)
+	}
+	for _, name := range p.Overlaps {
+		fmt.Fprintf(b, "# Keeps the restrictions of %s, which also covers other destinations and still admits its "+
+			"clients.\n", name)
 	}
 	for i, e := range p.AllowedRareRequests {
 		if i == 0 {
@@ -124,14 +140,26 @@ metadata:
 		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind,
 			yamlScalar(p.Service.Group), yamlScalar(p.Service.Name))
 	}
-	if len(p.Rules) == 0 {
-		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
+	if len(p.Rules) == 0 || p.KeptRules != nil && len(p.KeptRules) == 0 {
+		b.WriteString("  rules: [] # this policy allows nothing\n")
 		return
 	}
 	b.WriteString("  rules:\n")
+	for _, rule := range p.KeptRules {
+		text, err := yaml.JSONToYAML(rule)
+		if err != nil {
+			text = rule // JSON is valid YAML
+		}
+		b.WriteString("  - " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n    ") + "\n")
+	}
+	if p.KeptRules != nil {
+		return
+	}
 	for i, r := range p.Rules {
 		if i == 0 && p.WaypointIdentity != "" {
 			b.WriteString("  # The waypoint\n")
+		} else if r.Scrape {
+			b.WriteString("  # The metrics port is open to all clients, because its scraper has no identity.\n")
 		} else {
 			fmt.Fprintf(b, "  # %s from %s\n", formatRequestCount(r.RequestCount), formatClientCount(len(r.Principals)))
 		}
@@ -149,6 +177,9 @@ func (p *GeneratedPolicy) annotationsYAML() string {
 	var text string
 	if p.DryRun {
 		text += "    " + istio.DryRun + ": \"true\"\n"
+	}
+	if len(p.Replaces) > 0 {
+		text += "    " + ReplacesAnnotation + ": " + yamlScalar(strings.Join(p.Replaces, ",")) + "\n"
 	}
 	var rules, reasons []string
 	if slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool {
@@ -200,7 +231,11 @@ func (r *GeneratedRule) writeYAML(b *strings.Builder) {
 	}
 	fmt.Fprintf(b, "%sto:\n", start)
 	for _, op := range r.Operations {
-		fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.ObservedRequestCount))
+		if r.Scrape {
+			b.WriteString("    - operation:\n")
+		} else {
+			fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.ObservedRequestCount))
+		}
 		if len(op.Methods) > 0 {
 			fmt.Fprintf(b, "        methods: [%s]\n", strings.Join(yamlScalars(op.Methods), ", "))
 		}

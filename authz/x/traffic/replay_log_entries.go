@@ -105,7 +105,10 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode,
 		SkipTargetNameCheck: p.TargetOptions.TargetName == "",
 	}
-	if p.TargetOptions.TargetName == "" && known {
+	// A call to a pod's address does not pass the waypoint of the chosen Service.
+	bypasses := o.Kind == "Workload" && e.Workload(p.Manifests) != nil &&
+		p.TargetOptions.TargetName == manifest.ObjectName(OwnerOf(p.Manifests, e.Workload(p.Manifests)))
+	if p.TargetOptions.TargetName == "" && known || bypasses {
 		options.TargetName = manifest.ObjectName(o)
 	}
 	if options.TargetName == "" && e.ServiceHost != "" {
@@ -159,6 +162,21 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		}
 	}
 	return out, nil
+}
+
+// DecideAt is like Decide, but evaluates e at one proxy, which sees e's client.
+func (p *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, error) {
+	q := p.requestAsSentByClient(e, "")
+	j := p.getEvaluatorForLoggedAttributes(e.AttributesPresentInLog)
+	strict, err := j.strict.EvaluateAt(proxy, q)
+	if err != nil {
+		return ReplayResult{}, err
+	}
+	permissive, err := j.permissive.EvaluateAt(proxy, q)
+	if err != nil {
+		return ReplayResult{}, err
+	}
+	return j.mergeStrictAndPermissiveResults([]proxypath.ProxyResult{strict}, []proxypath.ProxyResult{permissive}), nil
 }
 
 // requestAsSentByClient reconstructs the client's original request from the log

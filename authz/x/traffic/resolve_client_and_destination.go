@@ -1,7 +1,10 @@
 package traffic
 
 import (
+	"cmp"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -24,7 +27,8 @@ func (e *LogEntry) FillClientIdentityFromPodIP(set *manifest.Set) bool {
 
 // Destination returns the Service or ServiceEntry that the logged request was
 // sent to, and reports whether one was found. For a request sent directly to a
-// pod's IP address, it returns the first Service in set that selects the pod.
+// pod's IP address, it returns the first Service in set that selects the pod,
+// or else the workload.
 // If set is nil, Destination can only derive a Service from the logged host
 // name.
 func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
@@ -35,16 +39,71 @@ func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 	if serviceEntry, ok := set.ServiceEntryFor(e.ServiceHost, e.destinationNamespace); ok {
 		return serviceEntry, true
 	}
-	if e.ServiceHost == "" && e.destinationWorkload.Name != "" {
-		isCalled := func(w *istio.Workload) bool { return w.Name == e.destinationWorkload.Name }
-		for _, s := range set.Mesh.Services {
-			if s.Namespace == e.destinationWorkload.Namespace && len(s.Selector) > 0 &&
-				slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
-				return s.Object, true
-			}
-		}
+	if w := e.Workload(set); w != nil && e.ServiceHost == "" {
+		return OwnerOf(set, w), true
 	}
 	return o, isService
+}
+
+// OwnerOf returns the first Service that selects w, or else w itself.
+func OwnerOf(set *manifest.Set, w *istio.Workload) istio.Object {
+	for _, s := range set.ServicesOf(w) {
+		if len(s.Selector) > 0 {
+			return s.Object
+		}
+	}
+	return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
+}
+
+// Workload returns the workload in set that received e, or nil if it is unknown.
+func (e *LogEntry) Workload(set *manifest.Set) *istio.Workload {
+	name := e.destinationWorkload.Name
+	if name == "" {
+		return nil
+	}
+	all := set.Workloads(e.destinationWorkload.Namespace)
+	// Metrics name a Deployment and ztunnel's log names a pod, whereas the input
+	// may have either.
+	for _, matches := range []func(*istio.Workload) bool{
+		func(w *istio.Workload) bool { return w.Name == name },
+		func(w *istio.Workload) bool { return e.RequestCount == 0 && isPodOf(name, w.Name) },
+		func(w *istio.Workload) bool { return set.PodTemplate(w).Kind == "Pod" && isPodOf(w.Name, name) },
+	} {
+		if i := slices.IndexFunc(all, matches); i >= 0 {
+			return all[i]
+		}
+	}
+	return nil
+}
+
+// podSuffix matches what a controller appends to its name: an index, or random
+// letters without vowels that may follow a hash.
+var podSuffix = regexp.MustCompile(`^-(\d+|([a-z0-9]+-)?[bcdfghj-np-tv-xz24-9]{5})$`)
+
+func isPodOf(pod, workload string) bool {
+	suffix, ok := strings.CutPrefix(pod, workload)
+	return ok && podSuffix.MatchString(suffix)
+}
+
+// scraperName matches the workloads of common Prometheus-compatible scrapers.
+var scraperName = regexp.MustCompile(`/.*(prometheus|vmagent|alloy|grafana-agent|otel|opentelemetry)`)
+
+// ScrapePort returns the port that e went to if it is a scrape, and otherwise 0.
+// ztunnel's metrics have no port, so a scraper without an identity is assumed to
+// use only the port in the pod's prometheus.io/port annotation.
+func (e *LogEntry) ScrapePort(set *manifest.Set) uint16 {
+	if set == nil || e.ClientIdentity != "" || !e.loggedByDestinationProxy || !scraperName.MatchString(e.sourceWorkload) {
+		return 0
+	}
+	w := e.Workload(set)
+	if w == nil {
+		return 0
+	}
+	port, err := strconv.ParseUint(set.PodTemplate(w).Annotations["prometheus.io/port"], 10, 16)
+	if err != nil {
+		return 0
+	}
+	return cmp.Or(e.dialedPort, uint16(port))
 }
 
 // Target returns the Kubernetes object whose policies apply to the logged
@@ -58,7 +117,13 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	}
 	if s := set.Service(o); e.ServiceHost == "" ||
 		s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint)) {
-		return e.destinationWorkload, true
+		if w := e.Workload(set); w != nil {
+			return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}, true
+		}
+		// Without the pod's labels, the Service in a log line is the better guess.
+		if e.RequestCount > 0 {
+			return e.destinationWorkload, true
+		}
 	}
 	return o, ok
 }

@@ -3,6 +3,8 @@ package traffic
 import (
 	"regexp"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // logfmtPairPattern matches a field in logfmt or in ztunnel's log, written as
@@ -83,6 +85,10 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 	e.setField(fieldLocalAddr, to)
 	if service := field("dst.service"); service != "-" {
 		e.ServiceHost = strings.ToLower(service)
+	}
+	e.sourceWorkload = field("src.namespace") + "/" + field("src.workload")
+	if pod, namespace := field("dst.workload"), field("dst.namespace"); pod != "" && namespace != "" {
+		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: namespace, Name: pod}
 	}
 	if !e.fillDerivedFieldsAndValidate() {
 		return 0

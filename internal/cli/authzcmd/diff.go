@@ -49,6 +49,7 @@ type diffCommandRunner struct {
 	comparedPolicies   map[string]bool
 	hasUnpairedVariant bool // an overlay exists on one side only
 	searched           bool // some comparison generated requests
+	listRepeats        bool // report a change for every target that has it
 	// uncomparedTargetMessages has a message for each target that was not
 	// compared because its enforcing proxies could not be determined.
 	uncomparedTargetMessages []string
@@ -548,7 +549,7 @@ func (r *diffCommandRunner) compare(
 	}
 	r.searched = true
 	d.Changes = slices.DeleteFunc(d.Changes, func(change policydiff.DecisionChange) bool {
-		return c.secondary && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
+		return c.secondary && !r.listRepeats && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
 	})
 	for _, change := range d.Changes {
 		reported[[2]policydiff.AuthzOutcome{change.Before, change.After}] = true

@@ -38,15 +38,19 @@ warns that its result may be incomplete.`,
 			if err != nil {
 				return err
 			}
-			if err := traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow,
-				history.ObservedServiceCalls); err != nil {
+			calls := history.Calls()
+			err = traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, calls)
+			if err != nil {
 				return err
 			}
 			writeIncompleteMetricsWarnings(cmd.ErrOrStderr(), history.ObservationWindow)
+			if text := history.SeveralClusters(); text != "" {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", text)
+			}
 			switch {
 			case len(history.Warnings) > 0:
 				return errors.New("the list of calls may be incomplete")
-			case len(history.ObservedServiceCalls) == 0:
+			case len(calls) == 0:
 				return fmt.Errorf("no calls to namespace %s were found; check that Prometheus scrapes the "+
 					"waypoints and ztunnels", strings.Join(namespaces, ", "))
 			}

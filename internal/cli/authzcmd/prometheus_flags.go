@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/common/model"
 	"github.com/spf13/cobra"
+	"golang.org/x/net/http/httpguts"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
@@ -24,6 +25,7 @@ import (
 // prometheusFlags holds the flags of the commands that query Prometheus.
 type prometheusFlags struct {
 	url, tokenFile, caFile string
+	headers, selectors     []string
 	queryStep              model.Duration
 }
 
@@ -42,12 +44,16 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
 	f.StringVar(&p.caFile, "ca-file", "",
 		"PEM file with the CA certificates that verify the server (default: the system's)")
+	f.StringArrayVar(&p.headers, "header", nil, "header to send to the server, such as 'X-Scope-OrgID: team-a' "+
+		"(repeatable)")
+	f.StringArrayVar(&p.selectors, "selector", nil, "read only series with these labels, such as cluster=production "+
+		"(repeatable)")
 	f.Var(&p.queryStep, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
 		"metrics")
 }
 
-// readCallHistory queries Prometheus for the calls to the given namespaces. The
-// argument since is how far back to look. Progress is printed to standard
+// readCallHistory queries Prometheus for the calls to the given namespaces, or to
+// all if there are none. The argument since is how far back to look. Progress is printed to standard
 // error.
 func (p *prometheusFlags) readCallHistory(
 	cmd *cobra.Command, namespaces []string, since model.Duration,
@@ -57,10 +63,15 @@ func (p *prometheusFlags) readCallHistory(
 		return nil, err
 	}
 	defer server.Client.CloseIdleConnections()
+	selector, err := observe.ParseSelector(p.selectors)
+	if err != nil {
+		return nil, fmt.Errorf("--selector: %w", err)
+	}
 	lastPercent := 0
 	return observe.ReadCallHistory(cmd.Context(), server, observe.HistoryOptions{
 		Namespaces: namespaces, Now: time.Now(), LookbackPeriod: time.Duration(since),
 		QueryStep: time.Duration(p.queryStep),
+		Selector:  selector,
 		OnProgress: func(percent int) {
 			if percent < 100 && percent >= lastPercent+20 {
 				lastPercent = percent
@@ -79,6 +90,15 @@ func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 	u.Path = strings.TrimSuffix(strings.TrimRight(u.Path, "/"), "/api/v1")
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true}
 	server := &observe.Prometheus{URL: u, Client: &http.Client{Transport: transport, Timeout: queryTimeout}}
+	server.Header = http.Header{}
+	for _, text := range p.headers {
+		name, value, found := strings.Cut(text, ":")
+		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+			// The error omits the header because it may contain a credential.
+			return nil, errors.New("--header must have the form 'Name: value'")
+		}
+		server.Header.Add(name, strings.TrimSpace(value))
+	}
 	if p.tokenFile != "" {
 		text, err := readCredential(p.tokenFile)
 		if err != nil {

@@ -83,6 +83,21 @@ func noLogEntriesError(s *traffic.ReadStats) error {
 		"its keys with --field")
 }
 
+// checkCallsComplete returns an error if the output of "waypoint authz observe"
+// is damaged or partial. Unlike in an access log, each line is a whole caller.
+func checkCallsComplete(s *traffic.ReadStats) error {
+	if len(s.DamagedCallFiles) > 0 {
+		return fmt.Errorf("%s is damaged or truncated, so callers may be missing; run observe again",
+			s.DamagedCallFiles[0])
+	}
+	for _, window := range s.ObservedTimeRanges {
+		if len(window.Warnings) > 0 {
+			return fmt.Errorf("callers may be missing because Prometheus warned %q; run observe again", window.Warnings[0])
+		}
+	}
+	return nil
+}
+
 // writeLogWarnings writes notes to w about how the access logs were
 // interpreted, and warnings about the parts that could not be read.
 func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {

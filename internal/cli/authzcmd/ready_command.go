@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
@@ -26,6 +27,7 @@ type enforcementReadinessFlags struct {
 	requiredStablePeriod, lookbackPeriod model.Duration
 	ignoreCronJobs                       []string
 	target, outputFormat                 string
+	allowWidening                        bool
 }
 
 func newEnforcementReadinessCommand() *cobra.Command {
@@ -34,16 +36,19 @@ func newEnforcementReadinessCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",
-		Long: `Evaluate the callers recorded in Prometheus against policies, including dry-run
-policies, and print a status for each Service. The command applies nothing.
+		Long: `Check the calls recorded in Prometheus against dry-run policies, and print a status
+for each destination. The command applies nothing.
 
-  READY        Every observed caller is allowed, and none is new.
-  NOT YET      A caller would be denied, or first appeared within --stable-for.
-  CANNOT TELL  The metrics have gaps, there was no traffic, a CronJob in the input
-               may not have run yet, or a rule needs a path, port or other
-               attribute that metrics do not record.
+  READY        Enforcing breaks no observed call and allows no call that is denied
+               today. No caller is new, and the metrics are complete.
+  NOT YET      A call would be denied or newly allowed, a caller first appeared
+               within --stable-for, or the waypoint is still measuring.
+  CANNOT TELL  Evidence is missing. The reason names it.
 
-Exit codes: 0 if every Service is READY, 2 if any is CANNOT TELL or on an error,
+A gowaypoint measures its dry-run policies on every request. For other proxies, the
+command uses Istio's standard metrics, which have no method, path or header.
+
+Exit codes: 0 if every destination is READY, 2 if any is CANNOT TELL or on an error,
 and otherwise 1.`,
 		Example: "  waypoint authz ready --prometheus http://localhost:9090 -f policies/ -f mesh/ --stable-for 7d",
 		RunE:    r.runReadyCommand,
@@ -55,6 +60,7 @@ and otherwise 1.`,
 	f.Var(&r.lookbackPeriod, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
 	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
 		"Services, as NAMESPACE/NAME (repeatable)")
+	f.BoolVar(&r.allowWidening, "allow-widening", false, "accept policies that allow calls that are denied today")
 	f.StringVar(&r.target, "for", "", "check only this Service, as Service/NAMESPACE/NAME")
 	f.StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
@@ -75,35 +81,31 @@ func (r *enforcementReadinessFlags) runReadyCommand(cmd *cobra.Command, args []s
 	}
 	if r.target != "" {
 		o, err := manifest.ParseObjectInNamespace(r.target, r.namespace)
-		if err != nil {
+		if err == nil {
+			r.target = manifest.ObjectName(o)
+		} else if !strings.HasPrefix(r.target, "Workload/") {
 			return fmt.Errorf("--for: %w", err)
 		}
-		r.target = manifest.ObjectName(o)
 	}
-	policies, err := r.loadPolicies(cmd)
+	options, err := r.checkOptions(cmd)
 	if err != nil {
 		return err
 	}
-	history, err := r.prometheus.readCallHistory(cmd, observe.ListNamespacesToQuery(policies.Manifests),
-		r.lookbackPeriod)
+	history, err := r.prometheus.readCallHistory(cmd, observe.Namespaces(options.Manifests), r.lookbackPeriod)
 	if err != nil {
 		return err
 	}
-	check := observe.PolicyReadinessChecker{
-		PolicyReplayer: policies, RequiredStablePeriod: time.Duration(r.requiredStablePeriod),
-		IgnoreCronJobs: r.ignoreCronJobs,
+	report, err := observe.Check(history, *options)
+	if err != nil {
+		return err
 	}
-	results, unprotected := check.CheckAllServicesAndWorkloads(history)
-	if r.target != "" {
-		results, unprotected = slices.DeleteFunc(results,
-			func(x observe.ReadinessResult) bool { return x.Target != r.target }),
-			nil
-	}
+	results, unprotected := report.Results, report.Unprotected
 	if len(results) == 0 {
 		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
 	}
 	notes := []string{fmt.Sprintf("This check does not see callers that were idle for the last %s. It can also "+
 		"miss calls that a proxy pod handled just before the pod was replaced.", r.lookbackPeriod)}
+	notes = append(notes, report.Notes...)
 	if len(unprotected) > 0 {
 		notes = append(notes, "No policy applies to "+strings.Join(unprotected, ", ")+".")
 	}
@@ -114,21 +116,21 @@ func (r *enforcementReadinessFlags) runReadyCommand(cmd *cobra.Command, args []s
 	} else {
 		writeReadiness(cmd.OutOrStdout(), results, notes)
 	}
-	has := func(s observe.ReadinessStatus) bool {
-		return slices.ContainsFunc(results, func(x observe.ReadinessResult) bool { return x.Status == s })
+	has := func(s observe.Status) bool {
+		return slices.ContainsFunc(results, func(x observe.Result) bool { return x.Status == s })
 	}
 	switch {
 	case err != nil:
 		return err
-	case has(observe.Undetermined):
+	case has(observe.CannotTell):
 		return exitStatus(exitError)
-	case has(observe.NotReadyYet):
+	case has(observe.NotYet):
 		return exitStatus(exitDenied)
 	}
 	return nil
 }
 
-func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
+func (r *enforcementReadinessFlags) checkOptions(cmd *cobra.Command) (*observe.Options, error) {
 	set, err := r.loadManifestsAndCheckExcludes(cmd)
 	if err != nil {
 		return nil, err
@@ -147,18 +149,35 @@ func (r *enforcementReadinessFlags) loadPolicies(cmd *cobra.Command) (*traffic.R
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "ready")
 	}
-	observe.RemoveDryRunAnnotations(set)
-	p := &traffic.Replayer{Manifests: set}
-	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
+	o := &observe.Options{
+		Manifests:      set,
+		StableFor:      time.Duration(r.requiredStablePeriod),
+		IgnoreCronJobs: r.ignoreCronJobs,
+		AllowWidening:  r.allowWidening,
+		Target:         r.target,
+		Widened:        map[istio.Object][]string{},
+	}
+	if o.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err
 	}
-	return p, p.Validate()
+	enforced := cmp.Or(set.CopyWithDryRunPoliciesEnforced(), set)
+	if err := (&traffic.Replayer{Manifests: enforced}).Validate(); err != nil {
+		return nil, err
+	}
+	if r.allowWidening || enforced == set {
+		return o, nil
+	}
+	widened, err := findWidening(set, enforced)
+	for _, w := range widened {
+		o.Widened[w.target] = append(o.Widened[w.target], w.String())
+	}
+	return o, err
 }
 
-func writeReadiness(w io.Writer, results []observe.ReadinessResult, notes []string) {
+func writeReadiness(w io.Writer, results []observe.Result, notes []string) {
 	for _, result := range results {
 		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status,
-			quoteIfUnprintable(result.Target), result.AllowedCallerCount)
+			quoteIfUnprintable(result.Target), result.Callers)
 		for _, reason := range result.Reasons {
 			fmt.Fprintf(w, "             %s\n", quoteIfUnprintable(reason.Message))
 		}

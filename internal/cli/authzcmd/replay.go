@@ -63,7 +63,8 @@ names that attribute. For example, Istio's default format has no client identity
 so rules with "from" cannot be decided.
 
 Exit codes: 0 if all requests are allowed (with --before: if nothing changes), 1
-if some are denied, changed or undecided, 2 on an error.`,
+if some are denied, changed or undecided, 2 for a damaged or partial calls file or
+on an error.`,
 		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz replay -f policies/ -
   waypoint authz replay -f new/ --before policies/ access.log.gz`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -185,6 +186,10 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))
 	}
+	incomplete := checkCallsComplete(stats)
+	if incomplete != nil {
+		out.Notes = append(out.Notes, incomplete.Error())
+	}
 	if r.outputFormat == "json" {
 		if err := writeJSON(cmd, out); err != nil {
 			return err
@@ -197,7 +202,7 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	writeLogWarnings(cmd.ErrOrStderr(), stats)
-	if out.SkippedInput.anyMayAffectResult() {
+	if incomplete != nil || out.SkippedInput.anyMayAffectResult() {
 		return exitStatus(exitError)
 	}
 	if len(out.Groups)+len(out.UndecidedCountByReason)+out.UnparsedLineCount > 0 {

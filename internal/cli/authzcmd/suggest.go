@@ -31,11 +31,14 @@ listed in comments, and allowed if their client has an identity and few of them.
 If you pass the mesh's manifests with -f, each policy is written for the proxy
 that will enforce it. A Service with a waypoint gets a second policy that stops
 direct access to its pods. Pods in the input identify clients by their address.
+The output keeps the restrictions of the input's policies, and names those that it
+replaces. It allows nothing that they deny.
 
 The command reads the same log formats as "waypoint authz replay". Use that
 command to check the generated policies.
 
-Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
+Exit codes: 0 on success, 2 if the log has no usable requests, if a calls file is
+damaged or partial, or on an error.`,
 		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz suggest - > policies/seen.yaml
   waypoint authz replay -f policies/ access.log`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -71,8 +74,14 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			if err != nil {
 				return err
 			}
-			policies := s.Policies()
 			writeLogWarnings(cmd.ErrOrStderr(), stats)
+			if err := checkCallsComplete(stats); err != nil {
+				return err
+			}
+			policies, err := withoutWidening(cmd.ErrOrStderr(), s, s.Policies())
+			if err != nil {
+				return err
+			}
 			if s.ClientIdentifiedByIP {
 				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.ClientIdentifiedByIPWarning)
 			}

@@ -1,19 +1,14 @@
-// Package observe reads a mesh's callers from Istio's standard metrics in
-// Prometheus. From that history, it determines whether policies are safe to
+// Package observe reads a mesh's callers from the metrics in Prometheus.
+// From that history, it determines whether policies are safe to
 // enforce.
 package observe
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
@@ -24,7 +19,10 @@ import (
 // HistoryOptions selects the namespaces and the period that [ReadCallHistory]
 // queries.
 type HistoryOptions struct {
+	// Namespaces is empty for all namespaces.
 	Namespaces []string
+	// Selector restricts every query. It is a result of [ParseSelector].
+	Selector string
 	// The period ends at Now and has the length LookbackPeriod.
 	Now            time.Time
 	LookbackPeriod time.Duration
@@ -51,34 +49,46 @@ const (
 // [ReadCallHistory] creates it.
 type CallHistory struct {
 	traffic.ObservationWindow
-	ObservedServiceCalls []traffic.ObservedTrafficSummary
 
 	// Step i ends at firstStepEnd + i*step.
 	firstStepEnd time.Time
 	stepDuration time.Duration
 	stepCount    int
 
-	countsByClientAndDestination map[traffic.ClientDestinationPair]*trafficStatsPerClientAndDest
-	// scrapedIntervalsByProxy records the steps in which Prometheus has a
-	// sample from a proxy. The key is the NAMESPACE/NAME of the proxy's
-	// Deployment, or sharedZtunnelProxyName for all ztunnels.
-	scrapedIntervalsByProxy map[string]timeIntervalSet
+	calls    map[traffic.ClientDestinationPair]*call
+	measured map[measuredKey]*measuredCall
+	// proxies is keyed by the NAMESPACE/NAME of a proxy's Deployment, or by
+	// ztunnelName for all ztunnels.
+	proxies map[string]*scrapedProxy
+	// clusters holds the values of each label that may name a cluster.
+	clusters map[model.LabelName]map[string]bool
 }
 
-const sharedZtunnelProxyName = "ztunnel"
+// A stepSet has one element for each step of a history.
+type stepSet []bool
 
-type timeIntervalSet []bool
-
-func (s timeIntervalSet) unionWith(other timeIntervalSet) {
+// add adds the steps of other to s.
+func (s stepSet) add(other stepSet) {
 	for i, has := range other {
 		s[i] = s[i] || has
 	}
 }
 
-type trafficStatsPerClientAndDest struct {
-	activeTimeIntervals             timeIntervalSet
-	numRequestsOrConnections        float64
-	hasAllowedCalls, hasDeniedCalls bool // whether such an outcome was recorded
+// since reports whether s has a step with at least the given index.
+func (s stepSet) since(step int) bool { return step < len(s) && slices.Contains(s[step:], true) }
+
+// mark returns s with the steps added in which series has a sample of at least
+// the given value. It allocates s if that is nil.
+func (h *CallHistory) mark(s stepSet, series *model.SampleStream, least model.SampleValue) stepSet {
+	if s == nil {
+		s = make(stepSet, h.stepCount)
+	}
+	for _, sample := range series.Values {
+		if sample.Value >= least {
+			s[h.stepAt(sample.Timestamp.Time())] = true
+		}
+	}
+	return s
 }
 
 // ReadCallHistory queries Prometheus for the HTTP requests and TCP connections
@@ -101,12 +111,14 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 	}
 	h := &CallHistory{
 		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
-		countsByClientAndDestination: map[traffic.ClientDestinationPair]*trafficStatsPerClientAndDest{},
-		scrapedIntervalsByProxy:      map[string]timeIntervalSet{},
+		calls:    map[traffic.ClientDestinationPair]*call{},
+		measured: map[measuredKey]*measuredCall{},
+		proxies:  map[string]*scrapedProxy{},
+		clusters: map[model.LabelName]map[string]bool{},
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
 	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
-	queries := h.buildRangeQueries()
+	queries := h.queries(o.Selector)
 	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
 		to := min(from+size, h.stepCount)
 		err := h.queryPrometheusForIntervals(ctx, p, queries, from, to)
@@ -121,7 +133,14 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 			o.OnProgress(100 * to / h.stepCount)
 		}
 	}
-	h.summarizeTrafficAndMissingData()
+	scraped := make(stepSet, h.stepCount)
+	for _, p := range h.proxies {
+		scraped.add(p.scraped)
+	}
+	for _, c := range h.calls {
+		scraped.add(c.present)
+	}
+	h.PeriodsWithoutMetrics = h.gaps(scraped, 0)
 	return h, nil
 }
 
@@ -140,46 +159,6 @@ type rangeQuery struct {
 	expr         string
 	handleSeries func(*model.SampleStream)
 }
-
-func (h *CallHistory) buildRangeQueries() (queries []rangeQuery) {
-	var names []string
-	for _, name := range h.Namespaces {
-		names = append(names, regexp.QuoteMeta(name))
-	}
-	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.stepDuration).String()
-	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, " +
-		"destination_port, " +
-		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, " +
-		"response_flags"
-	for _, metric := range []string{requestsMetric, tcpOpenedMetric, tcpClosedMetric} {
-		for _, selector := range []string{
-			`reporter="waypoint", destination_service_namespace=~` + namespaces,
-			`reporter="destination", destination_workload_namespace=~` + namespaces,
-		} {
-			// increase() misses the first increment of a series, which is the
-			// only trace of a client that called once. This query therefore
-			// yields a sample for every series that exists, and counts the
-			// whole value of a new series.
-			text := fmt.Sprintf(
-				`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
-				labels, metric+"{"+selector+"}["+step+"]", step)
-			queries = append(queries, rangeQuery{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
-		}
-	}
-	// Older scrape configurations use the labels kubernetes_namespace and
-	// kubernetes_pod_name.
-	text := fmt.Sprintf(
-		`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
-			`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
-			`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
-	return append(queries, rangeQuery{text, h.addProxySamples})
-}
-
-const (
-	requestsMetric  = "istio_requests_total"
-	tcpOpenedMetric = "istio_tcp_connections_opened_total"
-	tcpClosedMetric = "istio_tcp_connections_closed_total"
-)
 
 // queryPrometheusForIntervals runs the Prometheus range queries for the time
 // steps with indexes in [from, to), and adds the results to h. It records
@@ -216,88 +195,13 @@ func labelValue(s *model.SampleStream, name model.LabelName) string {
 	return ""
 }
 
-func (h *CallHistory) addCalls(metric string, s *model.SampleStream) {
-	e := traffic.ClientDestinationPair{
-		MetricReporter: labelValue(s, "reporter"), Protocol: "tcp",
-		ClientIdentity: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
-		Namespace:      labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
-	}
-	if metric == requestsMetric {
-		e.Protocol = "http"
-	}
-	if name := labelValue(s, "source_workload"); e.ClientIdentity == "" && name != "" {
-		e.SourceWorkload = labelValue(s, "source_workload_namespace") + "/" + name
-	}
-	if e.MetricReporter == traffic.ReporterDestination {
-		e.Namespace, e.Workload = labelValue(s, "destination_workload_namespace"), labelValue(s, "destination_workload")
-	}
-	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
-		e.Port = uint16(port)
-	}
-	c := h.countsByClientAndDestination[e]
-	if c == nil {
-		c = &trafficStatsPerClientAndDest{activeTimeIntervals: make(timeIntervalSet, h.stepCount)}
-		h.countsByClientAndDestination[e] = c
-	}
-	// ztunnel can count a connection as opened before it applies its policies,
-	// so the outcome of a connection is known only once it is closed.
-	denied := labelValue(s, "response_code") == "403" || labelValue(s, "response_flags") == "DENY"
-	c.hasDeniedCalls = c.hasDeniedCalls || denied
-	c.hasAllowedCalls = c.hasAllowedCalls || !denied && metric != tcpOpenedMetric
-	for _, sample := range s.Values {
-		c.activeTimeIntervals[h.stepAt(sample.Timestamp.Time())] = true
-		if metric != tcpClosedMetric && sample.Value > 0 {
-			c.numRequestsOrConnections += float64(sample.Value)
-		}
-	}
-}
-
-func (h *CallHistory) addProxySamples(s *model.SampleStream) {
-	name := sharedZtunnelProxyName
-	if labelValue(s, "component") != sharedZtunnelProxyName {
-		// A Deployment's pods are named NAME-HASH-SUFFIX.
-		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
-		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" +
-			strings.Join(parts[:max(len(parts)-2, 1)], "-")
-	}
-	if h.scrapedIntervalsByProxy[name] == nil {
-		h.scrapedIntervalsByProxy[name] = make(timeIntervalSet, h.stepCount)
-	}
-	for _, sample := range s.Values {
-		h.scrapedIntervalsByProxy[name][h.stepAt(sample.Timestamp.Time())] = true
-	}
-}
-
-func (h *CallHistory) summarizeTrafficAndMissingData() {
-	scraped := make(timeIntervalSet, h.stepCount)
-	for steps := range maps.Values(h.scrapedIntervalsByProxy) {
-		scraped.unionWith(steps)
-	}
-	for e, c := range h.countsByClientAndDestination {
-		scraped.unionWith(c.activeTimeIntervals)
-		h.ObservedServiceCalls = append(h.ObservedServiceCalls, traffic.ObservedTrafficSummary{
-			ClientDestinationPair: e, Denied: c.hasDeniedCalls && !c.hasAllowedCalls,
-			Count:     int(min(max(math.Round(c.numRequestsOrConnections), 1), traffic.MaxCallCount)),
-			FirstSeen: h.stepEnd(slices.Index(c.activeTimeIntervals, true)),
-		})
-	}
-	slices.SortFunc(h.ObservedServiceCalls, func(a, b traffic.ObservedTrafficSummary) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
-			cmp.Compare(b.MetricReporter, a.MetricReporter),
-			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.ClientIdentity, b.ClientIdentity),
-			cmp.Compare(a.SourceWorkload, b.SourceWorkload),
-			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
-	})
-	h.PeriodsWithoutMetrics = h.findPeriodsWithoutMetrics(scraped, 0)
-}
-
-// findPeriodsWithoutMetrics returns the time periods in which Prometheus has no
+// gaps returns the time periods in which Prometheus has no
 // sample.
 //
 // The observed time range is divided into equal intervals, the steps of a range
 // query. scraped[i] is true if interval i has a sample. Intervals before the
 // index from are ignored. So is the last interval, which has only just begun.
-func (h *CallHistory) findPeriodsWithoutMetrics(scraped timeIntervalSet, from int) (gaps []traffic.TimeRange) {
+func (h *CallHistory) gaps(scraped stepSet, from int) (gaps []traffic.TimeRange) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {
 		case scraped[i]:

@@ -5,322 +5,402 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// A ReadinessStatus indicates whether a Service's policies are safe to enforce.
-type ReadinessStatus string
+// A Status indicates whether a destination's policies are safe to enforce.
+type Status string
 
-// These are the possible readiness statuses. NotReadyYet, which means that
-// there is evidence against enforcement, takes precedence over Undetermined,
-// which means that evidence is missing.
+// These are the possible statuses. NotYet, which means that there is evidence
+// against enforcement, takes precedence over CannotTell, which means that
+// evidence is missing.
 const (
-	Ready        ReadinessStatus = "READY"
-	NotReadyYet  ReadinessStatus = "NOT YET"
-	Undetermined ReadinessStatus = "CANNOT TELL"
+	Ready      Status = "READY"
+	NotYet     Status = "NOT YET"
+	CannotTell Status = "CANNOT TELL"
 )
 
-// A ReadinessResult states whether the dry-run policies of one destination are
-// safe to enforce. The destination is a Service, a ServiceEntry, or a workload
-// that is called directly.
-type ReadinessResult struct {
-	Target string          `json:"for"`
-	Status ReadinessStatus `json:"status"`
-	// AllowedCallerCount is the number of client identities that the policies
-	// allow.
-	AllowedCallerCount int              `json:"callers"`
-	Reasons            []NotReadyReason `json:"reasons"`
+// A Result states whether the dry-run policies of one destination are safe to
+// enforce. The destination is a Service, a ServiceEntry, a Gateway or a workload
+// without a Service.
+type Result struct {
+	Target string `json:"for"`
+	Status Status `json:"status"`
+	// Callers is the number of client identities that the policies allow.
+	Callers int      `json:"callers"`
+	Reasons []Reason `json:"reasons"`
 }
 
-// A NotReadyReason explains why a Service's policies are not yet known to be
-// safe to enforce.
-type NotReadyReason struct {
-	// Category is denied, new-caller, undecided, gap, no-traffic, cronjob or
-	// incomplete.
-	Category string `json:"kind"`
-	Message  string `json:"message"`
+// A Reason explains why policies are not known to be safe to enforce.
+type Reason struct {
+	Kind    string `json:"kind"`
+	Message string `json:"message"`
 }
 
-// A PolicyReadinessChecker evaluates policies against the calls in a
-// [CallHistory] to determine whether they are safe to enforce.
-type PolicyReadinessChecker struct {
-	// PolicyReplayer are the policies to evaluate. They must not have dry-run
-	// annotations; see [RemoveDryRunAnnotations].
-	PolicyReplayer *traffic.Replayer
-	// RequiredStablePeriod is how long the history must be free of gaps and new
-	// callers.
-	RequiredStablePeriod time.Duration
-	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
-	// treated as potential callers.
+// These are the kinds of [Reason]. The first four mean [NotYet].
+const (
+	kindDenied    = "denied"
+	kindOpens     = "opens"
+	kindNewCaller = "new-caller"
+	kindMeasuring = "measuring"
+
+	kindUndecided     = "undecided"
+	kindGap           = "gap"
+	kindLabels        = "labels"
+	kindOtherPolicies = "other-policies"
+	kindNoTraffic     = "no-traffic"
+	kindCronJob       = "cronjob"
+	kindIncomplete    = "incomplete"
+)
+
+// Options configures [Check].
+type Options struct {
+	// Manifests holds the mesh with its enforced and dry-run policies.
+	Manifests   *manifest.Set
+	PathOptions pathnorm.Options
+	// StableFor is how long the history must be free of gaps and new callers.
+	StableFor time.Duration
+	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not treated as
+	// potential callers.
 	IgnoreCronJobs []string
+	// Widened describes, by destination, the denied calls that enforcing would
+	// allow. AllowWidening accepts those, and the ones that waypoints measured.
+	Widened       map[istio.Object][]string
+	AllowWidening bool
+	// Target, if not empty, names the only destination to report.
+	Target string
 }
 
-// RemoveDryRunAnnotations removes the dry-run annotation from every policy in
-// set. It must be called before the policies are evaluated.
-func RemoveDryRunAnnotations(set *manifest.Set) {
-	for i := range set.Policies {
-		p := &set.Policies[i]
-		p.Annotations = maps.Clone(p.Annotations)
-		delete(p.Annotations, istio.DryRun)
-	}
+// A Report is the result of [Check].
+type Report struct {
+	Results []Result
+	// Unprotected names the destinations to which no policy applies.
+	Unprotected []string
+	// Notes lists the assumptions that were made.
+	Notes []string
 }
 
-// ListNamespacesToQuery returns the namespaces whose metrics are needed to run
-// a [PolicyReadinessChecker] on the policies in set.
-func ListNamespacesToQuery(set *manifest.Set) []string {
-	all := map[string]bool{}
-	for _, s := range set.Mesh.Services {
-		if all[s.Namespace] = true; s.Waypoint != nil {
-			all[s.Waypoint.Namespace] = true
-		}
-	}
-	for _, p := range set.Policies {
-		all[p.Namespace] = true
-	}
-	return slices.Sorted(maps.Keys(all))
+// A checker holds the state of one call to [Check].
+type checker struct {
+	Options
+	*policies
+	history  *CallHistory
+	routes   *traffic.Attribution
+	start    int // the first step of the stable period
+	subjects map[string]*subject
+	coverage map[coverageKey]coverage
+	// measured has each client that a waypoint counted for a destination. The value
+	// is true if one of its calls was allowed.
+	measured map[measuredClient]bool
+	// hasPodCalls is true if a ztunnel or sidecar reported any call.
+	hasPodCalls bool
+	notes       []string
 }
 
-// A destinationReadiness holds the observed calls to one Service or workload,
-// and the result of checking whether its policies are safe to enforce.
-type destinationReadiness struct {
-	*ReadinessResult
-	destinationRef istio.Object
-	calls          []*traffic.ObservedTrafficSummary
+// A subject collects the evidence for one destination.
+type subject struct {
+	Result
+	object istio.Object
+	// enforcers holds the proxies that enforce its policies, by the name under
+	// which they are scraped. reported has the steps in which a proxy of each kind
+	// reported its calls.
+	enforcers map[string]*proxypath.Proxy
+	reported  map[istio.Enforcer]stepSet
+	pending   bool // a policy that is about to be enforced applies to it
+	received  bool // a call reached it
+	callers   map[string]time.Time
 }
 
-func (s *destinationReadiness) addNotReadyReason(kind, format string, args ...any) {
-	reason := NotReadyReason{kind, fmt.Sprintf(format, args...)}
-	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
+func (s *subject) add(kind, format string, args ...any) {
+	reason := Reason{kind, fmt.Sprintf(format, args...)}
+	// Thousands of callers can have the same problem.
+	if !slices.Contains(s.Reasons[max(len(s.Reasons)-100, 0):], reason) {
 		s.Reasons = append(s.Reasons, reason)
 	}
-	if kind == "denied" || kind == "new-caller" {
-		s.Status = NotReadyYet
+	if slices.Contains([]string{kindDenied, kindOpens, kindNewCaller, kindMeasuring}, kind) {
+		s.Status = NotYet
 	} else if s.Status == Ready {
-		s.Status = Undetermined
+		s.Status = CannotTell
 	}
 }
 
-// CheckAllServicesAndWorkloads checks, for each Service or workload that has a
-// policy, whether the calls in h show that its policies are safe to enforce. It
-// also returns the names of the destinations that have no policy.
-func (c *PolicyReadinessChecker) CheckAllServicesAndWorkloads(
-	h *CallHistory,
-) (results []ReadinessResult, unprotected []string) {
-	set := c.PolicyReplayer.Manifests
-	subjects := map[string]*destinationReadiness{}
-	get := func(o istio.Object) *destinationReadiness {
-		name := manifest.ObjectName(o)
-		if subjects[name] == nil {
-			subjects[name] = &destinationReadiness{
-				ReadinessResult: &ReadinessResult{Target: name, Status: Ready, Reasons: []NotReadyReason{}},
-				destinationRef:  o,
-			}
-		}
-		return subjects[name]
+// sawCaller records that the policies allow client, which first called at t.
+func (s *subject) sawCaller(client string, t time.Time) {
+	if first, ok := s.callers[client]; !ok || t.Before(first) {
+		s.callers[client] = t
 	}
-	for _, s := range set.Mesh.Services {
-		if !set.IsGateway(s.Namespace, s.Selector) {
-			get(s.Object)
-		}
-	}
-	for _, o := range set.Targets() {
-		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
-			get(o)
-		}
-	}
-	for i := range h.ObservedServiceCalls {
-		call := &h.ObservedServiceCalls[i]
-		o, ok := call.ToLogEntry().Destination(set)
-		if !ok {
-			o = istio.Object{Kind: "Workload", Namespace: call.Namespace, Name: call.Workload}
-		}
-		if o.Name == "" {
-			o = istio.Object{Kind: "Host", Namespace: call.Namespace, Name: call.Service}
-		}
-		s := get(o)
-		s.calls = append(s.calls, call)
-	}
-	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
-		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
-			cronRunsWithin(job.Schedule, c.RequiredStablePeriod, h.End)
-	})
-	for _, name := range slices.Sorted(maps.Keys(subjects)) {
-		s := subjects[name]
-		enforcers, err := c.findEnforcingProxies(s.destinationRef)
-		if err != nil {
-			s.addNotReadyReason("undecided",
-				"it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
-		} else if len(enforcers) == 0 {
-			unprotected = append(unprotected, name)
-			continue
-		} else {
-			c.evaluateObservedTraffic(s, h, c.checkScrapeGaps(s, h, enforcers))
-			c.checkCronJobs(s, slow)
-		}
-		for _, warning := range h.Warnings {
-			s.addNotReadyReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
-		}
-		results = append(results, *s.ReadinessResult)
-	}
-	return results, unprotected
 }
 
-// findEnforcingProxies returns the proxies on the paths to o that enforce at
-// least one policy.
-func (c *PolicyReadinessChecker) findEnforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
-	set := c.PolicyReplayer.Manifests
-	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
-		TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
-		DefaultPodMode:      c.PolicyReplayer.DefaultPodMode,
-		SkipTargetNameCheck: true,
-	})
+// Check determines for each destination whether the calls in h show that its
+// policies are safe to enforce. It returns an error if a policy is invalid.
+func Check(h *CallHistory, o Options) (*Report, error) {
+	p, err := newPolicies(o.Manifests, o.PathOptions)
 	if err != nil {
 		return nil, err
 	}
-	for _, w := range plan.Paths {
-		for _, p := range w.Proxies {
-			rules, err := istio.Compile(set.PoliciesFor(&p.Target.Target), p.Target.Target)
-			if err != nil {
-				return nil, err
-			}
-			if rules.Allow.Enforced != nil || rules.Deny.Enforced != nil || len(rules.Custom) > 0 {
-				proxies = append(proxies, p)
-			}
-		}
+	c := &checker{
+		Options:  o,
+		policies: p,
+		history:  h,
+		routes:   traffic.NewAttribution(o.Manifests),
+		start:    h.stepAt(h.End.Add(-o.StableFor)),
+		subjects: map[string]*subject{},
+		coverage: map[coverageKey]coverage{},
+		measured: map[measuredClient]bool{},
 	}
-	return proxies, nil
+	c.addInputSubjects()
+	c.addUnknownProxies()
+	c.judgeCalls()
+	c.checkReporters()
+	c.addWidened()
+	return c.report(), nil
 }
 
-// checkScrapeGaps checks that Prometheus has continuous metrics from enforcers,
-// the proxies that enforce the policies of the Service s. If there are gaps,
-// some calls may have been missed, so it adds a [NotReadyReason] to s.
-//
-// It returns the index of the first time interval in h by which every one of
-// those proxies had been scraped.
-func (c *PolicyReadinessChecker) checkScrapeGaps(
-	s *destinationReadiness, h *CallHistory, enforcers []proxypath.Proxy,
-) (firstScraped int) {
-	scraped := map[string]timeIntervalSet{}
-	for _, p := range enforcers {
-		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, sharedZtunnelProxyName
-		if p.Enforcer != istio.ByZtunnel {
-			proxy = p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
-		}
-		if p.Enforcer == istio.ByWaypoint {
-			name, reporter = "the waypoint", traffic.ReporterWaypoint
-		}
-		if scraped[name] == nil {
-			scraped[name] = make(timeIntervalSet, h.stepCount)
-		}
-		scraped[name].unionWith(h.scrapedIntervalsByProxy[proxy])
-		for _, call := range s.calls {
-			if call.MetricReporter == reporter {
-				scraped[name].unionWith(h.countsByClientAndDestination[call.ClientDestinationPair].activeTimeIntervals)
-			}
+// subject returns the subject for o, and creates it if necessary.
+func (c *checker) subject(o istio.Object) *subject {
+	name := manifest.ObjectName(o)
+	if s := c.subjects[name]; s != nil {
+		return s
+	}
+	s := &subject{
+		Result:    Result{Target: name, Status: Ready, Reasons: []Reason{}},
+		object:    o,
+		enforcers: map[string]*proxypath.Proxy{},
+		reported:  map[istio.Enforcer]stepSet{},
+		callers:   map[string]time.Time{},
+	}
+	c.subjects[name] = s
+	for _, proxy := range c.proxiesTo(o, "", false) {
+		c.addEnforcer(s, proxy)
+	}
+	return s
+}
+
+// addEnforcer records that calls to s pass p, if p has any policy.
+func (c *checker) addEnforcer(s *subject, p *proxypath.Proxy) {
+	if p == nil || !c.appliedAt(p).any {
+		return
+	}
+	s.enforcers[scrapeName(p)] = p
+	s.pending = s.pending || c.appliedAt(p).pending
+}
+
+func scrapeName(p *proxypath.Proxy) string {
+	if p.Enforcer == istio.ByZtunnel {
+		return ztunnelName
+	}
+	return p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
+}
+
+// addInputSubjects adds the destinations in the input.
+func (c *checker) addInputSubjects() {
+	set := c.Manifests
+	var gateways []istio.Object
+	for _, o := range set.Targets() {
+		g, s := set.GatewayByName(o.Namespace, o.Name), set.Service(o)
+		switch {
+		case o.Kind == "Gateway" && g != nil && !g.IsWaypoint():
+			gateways = append(gateways, o)
+		case s != nil && set.IsGateway(s.Namespace, s.Selector):
+			gateways = append(gateways, o)
+		case o.Kind == "Service" || o.Kind == "ServiceEntry":
+			c.subject(o)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(scraped)) {
-		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
-		switch gaps := h.findPeriodsWithoutMetrics(scraped[name], h.stepAt(h.End.Add(-c.RequiredStablePeriod))); {
-		case !slices.Contains(scraped[name], true):
-			s.addNotReadyReason("gap", "Prometheus has no metrics from %s", name)
+	for i := range set.Mesh.Workloads {
+		w := &set.Mesh.Workloads[i]
+		switch owner := traffic.OwnerOf(set, w); {
+		case owner.Kind != "Workload":
+		case set.IsGateway(w.Namespace, w.Labels):
+			gateways = append(gateways, owner)
+		default:
+			c.subject(owner)
+		}
+	}
+	for _, o := range gateways {
+		if s := c.subject(o); s.pending {
+			s.add(kindUndecided, "a policy applies to this gateway, whose metrics do not show its clients; replay its "+
+				"access log, or give the policy a selector")
+		}
+	}
+}
+
+// addUnknownProxies adds the scraped proxies that are not in the input, but that a
+// policy for a whole namespace or mesh reaches. One of them may be a gateway,
+// which reports no inbound calls.
+func (c *checker) addUnknownProxies() {
+	known := map[string]bool{ztunnelName: true, "": true}
+	for _, g := range c.Manifests.Mesh.Gateways {
+		known[g.Namespace+"/"+g.Name] = true
+		known[g.Namespace+"/"+g.Name+"-"+g.Class] = true
+	}
+	for _, s := range c.Manifests.Mesh.Services {
+		if s.Waypoint != nil {
+			known[s.Waypoint.Namespace+"/"+s.Waypoint.Name] = true
+		}
+	}
+	for e := range c.history.calls {
+		known[e.Waypoint] = true
+	}
+	for name, p := range c.history.proxies {
+		namespace, workload, _ := strings.Cut(name, "/")
+		e := entryFor(traffic.ClientDestinationPair{Namespace: namespace, Workload: workload})
+		if !known[name] && p.scraped.since(c.start) && c.reachesAllPods(namespace) && e.Workload(c.Manifests) == nil {
+			c.notInInput(c.subject(istio.Object{Kind: "Workload", Namespace: namespace, Name: workload}))
+		}
+	}
+}
+
+func (c *checker) note(text string) {
+	if !slices.Contains(c.notes, text) {
+		c.notes = append(c.notes, text)
+	}
+}
+
+func (c *checker) notInInput(s *subject) {
+	s.pending = true
+	s.add(kindUndecided, "a policy may apply to it, but it is not in the input; add its manifest")
+}
+
+func (c *checker) addWidened() {
+	if c.AllowWidening {
+		return
+	}
+	for _, o := range slices.SortedFunc(maps.Keys(c.Widened), func(a, b istio.Object) int {
+		return cmp.Compare(manifest.ObjectName(a), manifest.ObjectName(b))
+	}) {
+		to, ok := entryFor(traffic.ClientDestinationPair{Namespace: o.Namespace, Workload: o.Name}).Destination(c.Manifests)
+		if o.Kind != "Workload" || !ok {
+			to = o
+		}
+		for _, example := range c.Widened[o] {
+			c.opens(c.subject(to), example)
+		}
+	}
+}
+
+func (c *checker) opens(s *subject, calls string) {
+	s.pending = true
+	s.add(kindOpens, "enforcing would allow what is denied today: %s; if that is intended, pass --allow-widening", calls)
+}
+
+func (c *checker) report() *Report {
+	r := &Report{Notes: c.notes}
+	for _, name := range slices.Sorted(maps.Keys(c.subjects)) {
+		s := c.subjects[name]
+		inScope := c.Target == "" || c.Target == name
+		isService := s.object.Kind == "Service" || s.object.Kind == "ServiceEntry"
+		switch {
+		case !inScope:
+		case len(s.enforcers)+len(s.Reasons) == 0:
+			if c.isInInput(s.object) && (isService || s.received) {
+				r.Unprotected = append(r.Unprotected, name)
+			}
+		// Enforcing changes nothing for it, and it has no call that could break.
+		case !s.pending && !s.received && len(s.Reasons) == 0 && c.Target == "":
+		default:
+			c.finish(s)
+			r.Results = append(r.Results, s.Result)
+		}
+	}
+	return r
+}
+
+// finish checks that the evidence for s is complete and stable.
+func (c *checker) finish(s *subject) {
+	h := c.history
+	firstScraped := c.checkScrapes(s)
+	// Most workloads without a Service are only clients. Their silence is evidence
+	// if other pods have inbound series.
+	silent := s.object.Kind == "Workload" && c.hasPodCalls
+	if !s.received && !silent && s.object.Kind != "Gateway" {
+		s.add(kindNoTraffic, "no traffic was observed")
+	}
+	s.Callers = len(s.callers)
+	for _, client := range slices.Sorted(maps.Keys(s.callers)) {
+		// A caller that appears in the first step with data may have been calling
+		// for much longer.
+		if first := s.callers[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
+			s.add(kindNewCaller, "%s first called within the last %s, so more callers may appear", client,
+				model.Duration(c.StableFor))
+		}
+	}
+	c.checkCronJobs(s)
+	for _, warning := range h.Warnings {
+		s.add(kindIncomplete, "the metrics may be incomplete: Prometheus warned %q", warning)
+	}
+	if text := h.SeveralClusters(); text != "" {
+		s.add(kindIncomplete, "%s", text)
+	}
+}
+
+// checkScrapes adds a reason for each enforcer of s that was not scraped
+// throughout the stable period. It returns the first step by which all of them
+// had been scraped.
+func (c *checker) checkScrapes(s *subject) (firstScraped int) {
+	h := c.history
+	for _, key := range slices.Sorted(maps.Keys(s.enforcers)) {
+		kind, p := s.enforcers[key].Enforcer, h.proxy(key)
+		name := s.enforcers[key].String()
+		switch kind {
+		case istio.ByZtunnel:
+			name = "ztunnel"
+		case istio.ByWaypoint:
+			name = "the waypoint " + key
+		default:
+		}
+		scraped := slices.Clone(p.scraped)
+		if !scraped.since(0) { // istio_build was dropped, or the pods have other names
+			scraped.add(s.reported[kind])
+		}
+		firstScraped = max(firstScraped, slices.Index(scraped, true))
+		switch gaps := h.gaps(scraped, c.start); {
+		case !scraped.since(0):
+			s.add(kindGap, "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.addNotReadyReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+			s.add(kindGap, "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.addNotReadyReason("gap",
-				"Prometheus has no metrics from %s for %d periods, most recently from %s", name,
+			s.add(kindGap, "Prometheus has no metrics from %s for %d periods, most recently from %s", name,
 				len(gaps), gaps[len(gaps)-1])
+		}
+		for _, pod := range h.failingPods(p, c.start) {
+			s.add(kindGap, "Prometheus failed to scrape pod %s of %s", pod, name)
 		}
 	}
 	return firstScraped
 }
 
-func (c *PolicyReadinessChecker) evaluateObservedTraffic(
-	s *destinationReadiness, h *CallHistory, firstScraped int,
-) {
-	set := c.PolicyReplayer.Manifests
-	firstSeen := map[string]time.Time{}
-	received := false
-	for _, call := range s.calls {
-		if call.Denied {
-			// This call is already denied, so enforcing the policies cannot
-			// break it.
+// checkCronJobs adds a reason for each CronJob that the policies of s may deny,
+// and that runs so rarely that its calls may be missing from the metrics.
+func (c *checker) checkCronJobs(s *subject) {
+	future := *c.future
+	future.TargetOptions.TargetName = s.Target
+	for _, job := range c.Manifests.CronJobs() {
+		if s.object.Kind == "Gateway" || s.object.Kind == "Workload" && !s.received ||
+			slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) ||
+			cronRunsWithin(job.Schedule, c.StableFor, c.history.End) {
 			continue
 		}
-		received = true
-		e, client := call.ToLogEntry(), call.ClientIdentity
-		if client == "" {
-			client = cmp.Or(call.SourceWorkload, "a client") + " without an identity"
-		}
-		from := client
-		if target, _ := e.Target(set); target.Kind == "Workload" {
-			from += " to the pods' own addresses"
-		}
-		switch decision, err := c.PolicyReplayer.Decide(e); {
-		case err != nil:
-			s.addNotReadyReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
-		case decision.Decision == traffic.Denied:
-			s.addNotReadyReason("denied", "calls from %s would be denied", from)
-		case decision.Decision == traffic.Unknown:
-			s.addNotReadyReason("undecided",
-				"the decision for calls from %s depends on the %s, which metrics do not record; replay an access "+
-					"log instead", from, decision.Explain())
-		case decision.ExtAuthzProvider != "":
-			s.addNotReadyReason("undecided",
-				"the decision for calls from %s depends on extension provider %q", from,
-				decision.ExtAuthzProvider)
-		default:
-			if svc := set.Service(s.destinationRef); svc != nil && svc.Waypoint != nil &&
-				e.HasClientIdentity(set.WaypointPrincipal(*svc.Waypoint)) {
-				continue // The waypoint reports the real clients.
-			}
-			if first, ok := firstSeen[client]; !ok || call.FirstSeen.Before(first) {
-				firstSeen[client] = call.FirstSeen
-			}
-		}
-	}
-	if !received {
-		s.addNotReadyReason("no-traffic", "no traffic was observed")
-	}
-	s.AllowedCallerCount = len(firstSeen)
-	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
-		// A caller that appears in the first step with data may have been
-		// calling for much longer.
-		if first := firstSeen[client]; first.After(h.End.Add(-c.RequiredStablePeriod)) &&
-			first.After(h.stepEnd(firstScraped)) {
-			s.addNotReadyReason("new-caller",
-				"%s first called within the last %s, so more callers may appear", client,
-				model.Duration(c.RequiredStablePeriod))
+		e := entryFor(traffic.ClientDestinationPair{
+			ClientIdentity: c.Manifests.ServiceAccountPrincipal(job.Namespace, job.ServiceAccount),
+		})
+		if d, err := future.Decide(e); err != nil || d.Decision != traffic.Allowed {
+			s.add(kindCronJob, "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not "+
+				"call this Service, pass --ignore-cronjob %[1]s/%[2]s",
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
 		}
 	}
 }
 
-// checkCronJobs marks the Service s as not ready for policy enforcement if its
-// policies might deny calls from one of the given CronJobs. These jobs run so
-// rarely that their calls may be missing from the collected metrics. Each such
-// job adds a separate reason to s.
-func (c *PolicyReadinessChecker) checkCronJobs(s *destinationReadiness, jobs []manifest.CronJob) {
-	policies := *c.PolicyReplayer
-	policies.TargetOptions.TargetName = s.Target
-	for _, job := range jobs {
-		call := traffic.ObservedTrafficSummary{
-			ClientDestinationPair: traffic.ClientDestinationPair{
-				ClientIdentity: policies.Manifests.ServiceAccountPrincipal(job.Namespace, job.ServiceAccount),
-			},
-			Count: 1,
-		}
-		if decision, err := policies.Decide(call.ToLogEntry()); err != nil || decision.Decision != traffic.Allowed {
-			s.addNotReadyReason("cronjob",
-				"CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this "+
-					"Service, pass --ignore-cronjob %[1]s/%[2]s",
-				job.Namespace, job.Name, job.Schedule, model.Duration(c.RequiredStablePeriod))
-		}
-	}
+func entryFor(e traffic.ClientDestinationPair) *traffic.LogEntry {
+	return (&traffic.ObservedTrafficSummary{ClientDestinationPair: e, Count: 1}).ToLogEntry()
 }

@@ -1,0 +1,164 @@
+package traffic
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// ReplacesAnnotation lists the policies, as NAMESPACE/NAME, that are to be deleted
+// once the annotated policy is enforced.
+const ReplacesAnnotation = "gowaypoint.io/replaces"
+
+// WithoutReplaced returns a copy of set without the policies that others replace,
+// or nil if there are none.
+func WithoutReplaced(set *manifest.Set) *manifest.Set {
+	replaced := map[string]bool{}
+	for i := range set.Policies {
+		for name := range strings.SplitSeq(set.Policies[i].Annotations[ReplacesAnnotation], ",") {
+			replaced[name] = true
+		}
+	}
+	rest := slices.DeleteFunc(slices.Clone(set.Policies), func(p manifest.Policy) bool {
+		return replaced[p.Namespace+"/"+p.Name]
+	})
+	if len(rest) == len(set.Policies) {
+		return nil
+	}
+	return set.WithPolicies(rest)
+}
+
+// existingAllows returns the enforced ALLOW policies of the proxies that would
+// enforce p.
+func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy) {
+	if s.Mesh == nil || len(s.Mesh.Policies) == 0 {
+		return nil
+	}
+	plan, err := proxypath.FindPossiblePaths(s.Mesh, proxypath.ClientAndDestinationOptions{
+		TargetOptions:       manifest.TargetOptions{TargetName: p.ProtectedResourceName},
+		SkipTargetNameCheck: true,
+	})
+	if err != nil {
+		return nil // the caller's comparison reports the destination
+	}
+	seen := map[string]bool{}
+	for _, path := range plan.Paths {
+		for i := range path.Proxies {
+			proxy := &path.Proxies[i]
+			if p.UsesWorkloadSelector == (proxy.Enforcer == istio.ByWaypoint) {
+				continue
+			}
+			for _, old := range s.Mesh.PoliciesFor(&proxy.Target.Target) {
+				name := old.Namespace + "/" + old.Name
+				if old.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW && !manifest.IsDryRun(&old) &&
+					proxy.Target.IsTargetedBy(old.Namespace, old.Spec) && !seen[name] {
+					seen[name] = true
+					all = append(all, old)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// relateToExisting records the policies that p replaces or overlaps. ALLOW policies
+// add up, so a rule on identities alone would lift their restrictions.
+func (s *PolicyGenerator) relateToExisting(p *GeneratedPolicy) {
+	// A dry run under the name of an enforced policy would turn that policy off.
+	for base, n := p.Name, 2; s.Mesh != nil; n++ {
+		old := s.Mesh.Policy(p.Service.Namespace, p.Name)
+		if old == nil || manifest.IsDryRun(&old.Policy) {
+			break
+		}
+		p.Name = base + "-" + strconv.Itoa(n)
+	}
+	existing := s.existingAllows(p)
+	for i := range existing {
+		switch old := &existing[i]; {
+		case len(old.Spec.GetRules()) == 0: // a default deny stays
+		case p.hasScopeOf(old):
+			p.Replaces = append(p.Replaces, old.Namespace+"/"+old.Name)
+		default:
+			p.Overlaps = append(p.Overlaps, old.Namespace+"/"+old.Name)
+		}
+	}
+	if len(existing) > 0 && slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool { return len(r.Operations) == 0 }) {
+		s.Restrict(p)
+	}
+}
+
+func (p *GeneratedPolicy) hasScopeOf(old *istio.Policy) bool {
+	refs := manifest.TargetRefs(old)
+	if p.UsesWorkloadSelector {
+		return len(refs) == 0 && old.Namespace == p.Service.Namespace &&
+			maps.Equal(old.Spec.GetSelector().GetMatchLabels(), p.Selector)
+	}
+	return len(refs) == 1 && sameObject(refs[0], p.Service)
+}
+
+// Restrict makes p allow only what the existing policies of its proxy allow, and
+// only to the observed clients. It reports whether that changed p.
+func (s *PolicyGenerator) Restrict(p *GeneratedPolicy) bool {
+	existing := s.existingAllows(p)
+	if p.KeptRules != nil || len(existing) == 0 {
+		return false
+	}
+	var clients []string
+	anonymous := false
+	for _, r := range p.Rules {
+		clients = append(clients, r.Principals...)
+		anonymous = anonymous || len(r.Principals) == 0
+	}
+	slices.Sort(clients)
+	p.KeptRules = []json.RawMessage{}
+	for _, old := range existing {
+		for _, rule := range old.Spec.GetRules() {
+			// A client without an identity needs the rules that name none.
+			if len(rule.GetFrom()) > 0 && len(clients) > 0 || !anonymous {
+				rule = limitTo(rule, clients)
+			}
+			if text, err := json.Marshal(rule); rule != nil && err == nil {
+				p.KeptRules = append(p.KeptRules, text)
+			}
+		}
+	}
+	return true
+}
+
+// limitTo returns a copy of rule that matches only the given clients, or nil if it
+// matches none of them.
+func limitTo(rule *securityv1beta1.Rule, clients []string) *securityv1beta1.Rule {
+	rule = proto.CloneOf(rule)
+	var named []string
+	for _, from := range rule.GetFrom() {
+		names := from.GetSource().GetPrincipals()
+		onlyNames := proto.Equal(from.GetSource(), &securityv1beta1.Source{Principals: names})
+		// cluster.local stands for the mesh's trust domain, so only a name in the
+		// clients' own domain can be compared as text.
+		if len(clients) > 0 && (!onlyNames || slices.ContainsFunc(names, func(name string) bool {
+			domain, _, _ := strings.Cut(clients[0], "/")
+			return strings.Contains(name, "*") || !strings.HasPrefix(name, domain+"/")
+		})) {
+			rule.When = append(rule.When, &securityv1beta1.Condition{Key: "source.principal", Values: clients})
+			return rule
+		}
+		named = append(named, names...)
+	}
+	if len(rule.GetFrom()) > 0 {
+		clients = slices.DeleteFunc(slices.Clone(clients), func(c string) bool { return !slices.Contains(named, c) })
+	}
+	if len(clients) == 0 {
+		return nil
+	}
+	rule.From = []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Principals: clients}}}
+	return rule
+}

@@ -1,0 +1,132 @@
+package authzcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+)
+
+// A widening is a group of denied requests to one destination that further
+// policies would allow.
+type widening struct {
+	target istio.Object
+	policydiff.DecisionChange
+}
+
+func (w widening) String() string {
+	return fmt.Sprintf("%v (%s)", &w.ExampleRequest, w.After.DecidedBy)
+}
+
+// findWidening returns the requests that before denies and after allows, where
+// after only enforces more policies.
+func findWidening(before, after *manifest.Set) ([]widening, error) {
+	// A first ALLOW policy can only deny more.
+	if !slices.ContainsFunc(before.Policies, func(p manifest.Policy) bool {
+		return p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW && !manifest.IsDryRun(&p.Policy)
+	}) {
+		return nil, nil
+	}
+	r := diffCommandRunner{
+		oldAndNewManifests:   [2]*manifest.Set{before, after},
+		maxRequestsPerTarget: witness.DefaultMaxRequests,
+		listRepeats:          true,
+	}
+	path, err := normalizationOptions(before, "")
+	if err != nil {
+		return nil, err
+	}
+	r.oldAndNewPathNormalization[0] = path
+	r.oldAndNewPathNormalization[1] = path
+	found, err := r.compareTargets()
+	if err != nil {
+		return nil, err
+	}
+	if len(r.uncomparedTargetMessages) > 0 {
+		return nil, errors.New("cannot check whether access would widen: " + r.uncomparedTargetMessages[0])
+	}
+	var all []widening
+	for _, d := range found {
+		for _, change := range d.Changes {
+			was, is := change.Before.Decision, change.After.Decision
+			if is == policydiff.Denied || was != policydiff.Denied && (was != policydiff.DependsOnProxyPath || is == was) {
+				continue
+			}
+			for _, name := range d.Targets {
+				all = append(all, widening{r.parseTarget(name), change})
+			}
+		}
+	}
+	return all, nil
+}
+
+// withoutWidening returns the policies that s generated, changed so that they
+// allow nothing that the mesh denies. It warns about a policy that it must omit.
+func withoutWidening(
+	warnings io.Writer, s *traffic.PolicyGenerator, policies []traffic.GeneratedPolicy,
+) ([]traffic.GeneratedPolicy, error) {
+	for s.Mesh != nil && len(s.Mesh.Policies) > 0 && len(policies) > 0 {
+		var text bytes.Buffer
+		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
+			return nil, err
+		}
+		generated, err := manifest.Read([]manifest.SourceFile{{Name: "suggestion", Data: text.Bytes()}}, manifest.Options{})
+		if err != nil {
+			return nil, err
+		}
+		kept := slices.DeleteFunc(slices.Clone(s.Mesh.Policies), func(p manifest.Policy) bool {
+			return generated.Policy(p.Namespace, p.Name) != nil
+		})
+		widened, err := findWidening(s.Mesh, s.Mesh.WithPolicies(append(kept, generated.Policies...)))
+		if err != nil || len(widened) == 0 {
+			return policies, err
+		}
+		// Each round restricts or removes at least one policy.
+		restricted := map[int]bool{}
+		for _, w := range widened {
+			i := culprit(policies, w)
+			if i < 0 {
+				return nil, fmt.Errorf("the policies would allow what %s denies today: %s", manifest.ObjectName(w.target), w)
+			}
+			if restricted[i] || s.Restrict(&policies[i]) {
+				restricted[i] = true
+				continue
+			}
+			fmt.Fprintf(warnings, "warning: wrote no policy for %s, because it would allow what %s denies today: %s\n",
+				policies[i].ProtectedResourceName, manifest.ObjectName(w.target), quoteIfUnprintable(w.String()))
+			policies = slices.Delete(policies, i, i+1)
+			break
+		}
+	}
+	return policies, nil
+}
+
+// culprit returns the index of the policy that causes w, or -1. If the deciding
+// rule belongs to an earlier proxy, it is a policy that overlaps an existing one.
+func culprit(policies []traffic.GeneratedPolicy, w widening) int {
+	by := w.After.DecidingRule
+	for _, matches := range []func(p traffic.GeneratedPolicy) bool{
+		func(p traffic.GeneratedPolicy) bool {
+			return p.Service.Namespace == by.Namespace && p.Name == by.Name &&
+				(p.KeptRules == nil && len(p.Replaces)+len(p.Overlaps) > 0 || p.Service.Kind == "Gateway")
+		},
+		func(p traffic.GeneratedPolicy) bool {
+			return p.Service.Namespace == w.target.Namespace && p.UsesWorkloadSelector && len(p.Overlaps) > 0
+		},
+		func(p traffic.GeneratedPolicy) bool { return p.Service.Namespace == by.Namespace && p.Name == by.Name },
+	} {
+		if i := slices.IndexFunc(policies, matches); i >= 0 {
+			return i
+		}
+	}
+	return -1
+}
