@@ -208,16 +208,21 @@ func (c *checker) judgeCandidate(call *call, s *subject, to istio.Object, certai
 	if current != nil {
 		c.judgeAt(call, s, to, current, certain)
 	}
-	if certain && !c.isInInput(to) && to.Kind != "Workload" && (len(s.enforcers) > 0 || to.Kind == "Host" &&
-		c.hasPolicyAtGateway(call.Waypoint)) {
+	if certain && !c.isInInput(to) && to.Kind != "Workload" &&
+		(len(s.enforcers) > 0 || c.hasPolicyAtGateway(call.Waypoint)) {
 		c.notInInput(s)
 	}
 	s.received = s.received || certain && call.succeeded()
 }
 
+// hasPolicyAtGateway reports whether a policy applies to all traffic of the given
+// waypoint, or of any waypoint if the name is empty.
 func (c *checker) hasPolicyAtGateway(waypoint string) bool {
+	if waypoint == "" {
+		return c.Manifests.AnyPolicyTargetsGateway()
+	}
 	p := c.waypointOf(istio.Object{Kind: "Workload"}, waypoint, false)
-	return waypoint != "" && p != nil && c.appliedAt(p).any
+	return p != nil && c.appliedAt(p).any
 }
 
 // judgeAt judges call at one waypoint.
@@ -401,7 +406,7 @@ func (c *checker) judge(call *call, s *subject, to istio.Object, proxies []*prox
 		c.undecided(s, from, future, known)
 		return
 	}
-	if (known.certain || known.measured) && !c.isWaypoint(e) {
+	if (known.certain || known.measured || future.Decision == traffic.Allowed) && !c.isWaypoint(e) {
 		s.sawCaller(describeClient(call.ClientDestinationPair, istio.Object{}), c.history.firstSeen(call.present))
 	}
 }

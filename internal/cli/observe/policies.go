@@ -117,7 +117,11 @@ func (p *policies) proxiesTo(to istio.Object, waypoint string, tcp bool) []*prox
 	if err == nil { // otherwise, the callers find that the destination is not in the input
 		for _, path := range plan.Paths {
 			for i := range path.Proxies {
-				all = append(all, &path.Proxies[i])
+				// For an unknown destination, the model guesses the input's only waypoint.
+				guessed := waypoint == "" && to.Kind != "Gateway" && !p.isInInput(to)
+				if !guessed || path.Proxies[i].Enforcer != istio.ByWaypoint {
+					all = append(all, &path.Proxies[i])
+				}
 			}
 			if n := len(path.Proxies); n == 0 || path.Proxies[n-1].Enforcer == istio.ByWaypoint {
 				all = append(all, nil)
