@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
@@ -75,6 +76,17 @@ func exportedMetrics(t *testing.T) map[string]string {
 	// Some metrics have no series on an idle server, so a scrape omits them.
 	for _, f := range s.proxyMetrics() {
 		all["waypoint_"+f.Name] = formatMetricTypeAndLabels(strings.ToLower(f.Type.ToDTO().String()), f.Labels)
+	}
+	descs := make(chan *prometheus.Desc, 10)
+	s.telemetry.dryRuns.Describe(descs)
+	close(descs)
+	for d := range descs {
+		m := regexp.MustCompile(`fqName: "(\w+)".*variableLabels: \{(.*)\}\}`).FindStringSubmatch(d.String())
+		kind := "gauge"
+		if strings.HasSuffix(m[1], "_total") {
+			kind = "counter"
+		}
+		all[m[1]] = formatMetricTypeAndLabels(kind, regexp.MustCompile(`\w+`).FindAllString(m[2], -1))
 	}
 	return all
 }

@@ -58,7 +58,8 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	for _, d := range found {
 		for _, change := range d.Changes {
 			was, is := change.Before.Decision, change.After.Decision
-			if is == policydiff.Denied || was != policydiff.Denied && (was != policydiff.DependsOnProxyPath || is == was) {
+			mayBeDenied := was == policydiff.Denied || was == policydiff.DependsOnProxyPath
+			if !mayBeDenied || is == was || is == policydiff.Denied {
 				continue
 			}
 			for _, name := range d.Targets {

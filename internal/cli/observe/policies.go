@@ -156,7 +156,8 @@ func (p *policies) appliedAt(proxy *proxypath.Proxy) applied {
 	var allowsToday bool
 	for _, policy := range p.today.Manifests.PoliciesFor(&proxy.Target.Target) {
 		action := policy.Spec.GetAction()
-		if action == securityv1beta1.AuthorizationPolicy_AUDIT || !proxy.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+		if action == securityv1beta1.AuthorizationPolicy_AUDIT ||
+			!proxy.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 			continue
 		}
 		a.any = true

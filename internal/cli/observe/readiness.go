@@ -278,7 +278,8 @@ func (c *checker) addWidened() {
 	for _, o := range slices.SortedFunc(maps.Keys(c.Widened), func(a, b istio.Object) int {
 		return cmp.Compare(manifest.ObjectName(a), manifest.ObjectName(b))
 	}) {
-		to, ok := entryFor(traffic.ClientDestinationPair{Namespace: o.Namespace, Workload: o.Name}).Destination(c.Manifests)
+		e := entryFor(traffic.ClientDestinationPair{Namespace: o.Namespace, Workload: o.Name})
+		to, ok := e.Destination(c.Manifests)
 		if o.Kind != "Workload" || !ok {
 			to = o
 		}
