@@ -11,7 +11,7 @@ import (
 // changes no decision.
 func TestDiff(t *testing.T) {
 	var codes [3]atomic.Int32
-	forEachSeed(t, 1, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 3, func(t *testing.T, seed uint64) {
 		original := Generate(seed, optionsFor(seed))
 		edited := Edit(original, seed, optionsFor(seed))
 		// The same edit, for the smaller meshes of the shrinker.
@@ -47,7 +47,7 @@ func TestDiff(t *testing.T) {
 		})
 	})
 	t.Logf("no change: %d, changes: %d, incomplete: %d", codes[0].Load(), codes[1].Load(), codes[2].Load())
-	if n := setting("MESHES", 24); n >= 24 && (int(codes[0].Load()) < n/5 || int(codes[1].Load()) < n/10) {
+	if n := setting("MESHES", 72); n >= 24 && (int(codes[0].Load()) < n/5 || int(codes[1].Load()) < n/10) {
 		t.Error("diff rarely gives a definite result, want both exit codes 0 and 1 to be common")
 	}
 }

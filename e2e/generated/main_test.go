@@ -44,7 +44,7 @@ func forEachSeed(t *testing.T, share int, f func(t *testing.T, seed uint64)) {
 	t.Helper()
 	t.Run("seed", func(t *testing.T) {
 		first := setting("SEED", 1)
-		for i := range max(setting("MESHES", 24)/share, 1) {
+		for i := range max(setting("MESHES", 72)/share, 1) {
 			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 				t.Parallel()
 				f(t, uint64(first+i))

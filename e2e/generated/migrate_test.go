@@ -29,7 +29,7 @@ type migration struct {
 // verifies that it has reported every decision that differs after any step.
 func TestMigrate(t *testing.T) {
 	var changes, plans atomic.Int32
-	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		options := optionsFor(seed)
 		options.Sidecars = true
 		original := Generate(seed, options)

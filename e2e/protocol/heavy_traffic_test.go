@@ -141,7 +141,9 @@ func TestExpiringDeadlinesPass(t *testing.T) {
 		}
 		cancel()
 		for range calls {
-			<-done
+			if err := <-done; !errors.Is(err, context.Canceled) {
+				t.Fatalf("a call in round %d ended with %v, want it to be canceled", round, err)
+			}
 		}
 	}
 	testutil.NoError(t, expectOK(c, newRequest(t.Context(), "/", nil)))
