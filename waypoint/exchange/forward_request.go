@@ -242,7 +242,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 		}
 		timeoutStart = cmp.Or(timeoutStart, e.requestDuration())
 		left := total
-		if total > 0 && timeoutStart > 0 {
+		if total > 0 && timeoutStart > 0 && e.attemptIndex > 0 {
 			left = max(total-max(e.elapsed()-timeoutStart, 0), 1)
 		}
 		e.setTimeoutHeaders(f, left, perTry)
