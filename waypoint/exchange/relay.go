@@ -162,16 +162,20 @@ func (r *relay) keepLocked(p message.Chunk) {
 		r.discardLocked()
 		return
 	}
-	r.chunks.Keep(p)
 	// The start of an unfinished body is not exempt, because thousands of
 	// stalled uploads would keep that much each.
 	if r.complete && size <= smallRequestBodyMaxBytes {
+		r.chunks.Keep(p)
 		return
 	}
+	// Check first, because keeping p may allocate a block.
 	shared := r.budget.env.MemoryBudget
-	memory := len(r.prefix) + r.chunks.Cap()
-	scarce := shared != nil && shared.HeldBytes()+int64(memory-r.held.bytes) > shared.MaxReservableBytes()/2
-	if scarce || !r.held.resize(r.budget, memory) {
+	if shared != nil && shared.HeldBytes()+int64(max(size-r.held.bytes, 0)) > shared.MaxReservableBytes()/2 {
+		r.discardLocked()
+		return
+	}
+	r.chunks.Keep(p)
+	if !r.held.resize(r.budget, len(r.prefix)+r.chunks.Cap()) {
 		r.discardLocked()
 	}
 }
