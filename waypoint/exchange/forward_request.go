@@ -242,7 +242,8 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 		}
 		timeoutStart = cmp.Or(timeoutStart, e.requestDuration())
 		left := total
-		if total > 0 && timeoutStart > 0 && e.attemptIndex > 0 {
+		// A request that is resent because its connection was closed is unchanged.
+		if total > 0 && timeoutStart > 0 && e.retry.holdsRetrySlot {
 			left = max(total-max(e.elapsed()-timeoutStart, 0), 1)
 		}
 		e.setTimeoutHeaders(f, left, perTry)
