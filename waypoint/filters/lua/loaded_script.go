@@ -112,7 +112,8 @@ func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, err
 		if slowCallDone == nil {
 			return s, err
 		}
-		for i := range slices.Backward(p.luaStates) { // the spare states first
+		// Try the spare states first. slices.Backward would copy their mutexes.
+		for i := len(p.luaStates) - 1; i >= 0; i-- {
 			s, _, err := p.lockSlot(&p.luaStates[i])
 			if s != nil {
 				return s, nil
