@@ -29,6 +29,12 @@ type Verdict struct {
 // the same string in its response code details.
 const NoPolicy = "none"
 
+// TCPDenialHint follows the reason for a connection that an ALLOW or DENY
+// policy denied. It explains why a policy with HTTP conditions can deny all
+// connections to a TCP port. istiod drops such rules from ALLOW policies, and
+// keeps them without their HTTP conditions in DENY policies.
+const TCPDenialHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
+
 // Reason returns a sentence that names the policy and rule that matched, or
 // states that no policy matched. The sentence contains no values from the
 // request.

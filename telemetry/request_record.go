@@ -191,6 +191,10 @@ type Record struct {
 	// Failure describes why the request or connection failed. It is nil on
 	// success and for a policy denial. A consumer of the record may retain it.
 	Failure *failures.Failure
+	// Tolerated describes a failure that did not end the request: an attempt
+	// that was retried, or a filter that failed open. It is nil if there was
+	// none. A consumer of the record may retain it.
+	Tolerated *failures.Failure
 	// Wanted is the optional data that the consumers of this record have
 	// requested.
 	Wanted Details

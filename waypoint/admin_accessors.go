@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -66,6 +67,11 @@ func (s *Server) StartTime() time.Time { return s.startTime }
 // WorkloadCount returns the number of workloads received through workload
 // discovery.
 func (s *Server) WorkloadCount() int { return s.peerResolver.workloadTable.Len() }
+
+// WorkloadOf returns the workload behind an endpoint, or nil if it is unknown.
+func (s *Server) WorkloadOf(e *compiled.Endpoint) *telemetry.Peer {
+	return s.peerResolver.findWorkloadForEndpoint(e, nil)
+}
 
 // ListenAddrs returns the addresses to which the listeners of the active
 // configuration are bound.

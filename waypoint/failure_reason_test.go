@@ -47,7 +47,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 				t.Fatal(s)
 			}
 
-			const reason = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
+			const reason = "Service helloworld.default port 5000 has no endpoints: " +
+				"its selector matches no ready pod, or no pod has its named targetPort"
 			got := waitForFileLines(t, logPath, 3)
 			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
 				!strings.HasPrefix(got[2],

@@ -44,6 +44,12 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot reach an external authorization service, rate limit service or JWKS endpoint"
+  - alert: WaypointExtensionSkipped
+    expr: waypoint_problems{problem=~"extension_skipped|failing_open"} > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} lets requests through without a plugin, script or external check that is configured for them ({{ $labels.problem }})"
   - alert: WaypointNearMemoryLimit
     expr: waypoint_heap_bytes > 0.9 * waypoint_memory_limit_bytes or rate(waypoint_hbone_streams_overload_total[5m]) > 0
     for: 5m

@@ -22,7 +22,10 @@ import (
 )
 
 // demoURLs holds the URLs that a running `waypoint demo` prints at startup.
-type demoURLs struct{ trafficURL, adminURL string }
+type demoURLs struct {
+	trafficURL, adminURL string
+	stop                 func() // ends the demo before the test does
+}
 
 func startDemo(t *testing.T, flags ...string) demoURLs {
 	t.Helper()
@@ -39,13 +42,14 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
+	stop := sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(os.Interrupt) // the process may have exited
 		_ = cmd.Wait()                       // the exit status is irrelevant
 	})
+	t.Cleanup(stop)
 	lines := bufio.NewScanner(out)
 	address := regexp.MustCompile(`http://127\.0\.0\.1:\d+`)
-	var d demoURLs
+	d := demoURLs{stop: stop}
 	for lines.Scan() {
 		switch line := lines.Text(); {
 		case strings.Contains(line, "  listen   "):
@@ -151,7 +155,7 @@ func sendRequest(t *testing.T, method, address string, headers http.Header) {
 func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	d := startDemo(t)
 	ctx, scriptErrors := startBrowser(t)
-	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#tab=requests&live=1"))
 	waitForText(ctx, t, "#tap", "Waiting")
 	waitForText(ctx, t, "#services", "helloworld.default") // the first poll starts the counting
 	sendRequest(t, http.MethodPost, d.trafficURL+"/hello", nil)
@@ -168,6 +172,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 		t.Errorf("another client's request is shown:\n%s", rows)
 	}
 
+	openTab(ctx, t, "overview")
 	waitForText(ctx, t, "#services", "helloworld.default")
 	// Center the row first, because the sticky header may cover it.
 	evaluateScript[bool](ctx, t, `document.querySelector("#services").scrollIntoView({block: "center"}), true`)
@@ -176,7 +181,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	waitForText(ctx, t, "#services tr.open", "healthy")
 	waitForText(ctx, t, "#services tr.open", "default/curl")
 	waitForText(ctx, t, "#config-summary", "onfiguration")
-	waitForText(ctx, t, "#problems", "Requests are denied because no ALLOW policy matches")
+	waitForText(ctx, t, "#problems", `Denied: no ALLOW policy matched: closest rule is default/allow-get`)
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("scripts failed: %q", list)
 	}
@@ -219,7 +224,7 @@ func TestServiceNamesAreEscaped(t *testing.T) {
 	front := stubAdminResponses(t, d,
 		map[string]string{"/services": `[{"host":"` + name + `","endpoints":1,"healthy":1}]`})
 	ctx, scriptErrors := startBrowser(t)
-	runActions(ctx, t, chromedp.Navigate(front))
+	runActions(ctx, t, chromedp.Navigate(front+"/#tab=requests&live=1"))
 	waitForText(ctx, t, "#services", name)
 	waitForText(ctx, t, "#tap", "Waiting")
 	sendRequest(t, http.MethodGet, d.trafficURL+"/"+url.PathEscape(name), nil)

@@ -49,7 +49,9 @@ func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 				`document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
 				t.Errorf("the page is %d px too wide for %d px", n, width)
 			}
-			if !evaluateScript[bool](ctx, t, `document.querySelector("#services tr").children[4].checkVisibility()`) {
+			if evaluateScript[bool](ctx, t,
+				`(row => row.checkVisibility() && !row.children[4].checkVisibility())(
+					document.querySelector("#services tr"))`) {
 				t.Errorf("the denied column is hidden at %d px", width)
 			}
 			saveScreenshot(ctx, t, fmt.Sprintf("%s-%d-%s.png", name, width, scheme))
@@ -113,10 +115,18 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	click(ctx, t, "#map-edges g.denied")
 	waitForText(ctx, t, "#map-details", "Policies of cart.shop: shop/no-frontend")
 	waitForText(ctx, t, "#map-details", "Latest decision by policy shop/no-frontend")
+	click(ctx, t, "#map-actions button")
 	waitForText(ctx, t, "#requests", "denied 403")
 	if rows := readElementText(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
 		t.Errorf("requests of another edge are shown:\n%s", rows)
 	}
+	checkPageLayouts(ctx, t, "three-live")
+	openTab(ctx, t, "policies")
+	waitForVisibleText(ctx, t, "#denials", "DENY policy shop/no-frontend")
+	checkPageLayouts(ctx, t, "three-policies")
+	openTab(ctx, t, "overview")
+	// Only the Service that fails has a red line.
+	waitUntil(ctx, t, `document.querySelectorAll(".sparkline.errors:not(.zero)").length == 1`)
 	click(ctx, t, `th[data-column="denied"] button`)
 	checkPageLayouts(ctx, t, "three")
 

@@ -113,6 +113,7 @@ func TestUIToleratesMissingAdminData(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))
 	waitForText(ctx, t, "#load-errors", "Failed to load /census?format=json: it is out of order")
+	waitForText(ctx, t, "#facts", "? configuration unknown")
 	waitForText(ctx, t, "#verdict", "41 of 60 services are failing")
 	waitForText(ctx, t, "#services", "team0-api-00")
 

@@ -17,14 +17,13 @@ var screenshotFile = flag.String("screenshot", "", "file to write the README's s
 func TestScreenshot(t *testing.T) {
 	d := startDemo(t, "--traffic")
 	ctx, scriptErrors := startBrowser(t)
-	runActions(ctx, t, chromedp.EmulateViewport(1200, 1080), emulateColorScheme("light"), chromedp.Navigate(d.adminURL))
+	runActions(ctx, t, chromedp.EmulateViewport(1280, 1200), emulateColorScheme("light"), chromedp.Navigate(d.adminURL))
 	if *screenshotFile != "" {
 		time.Sleep(90 * time.Second) // fills the sparklines
 	}
-	waitForText(ctx, t, "#requests", "403")
-	waitForText(ctx, t, "#requests", "503")
+	waitForText(ctx, t, "#latest", "403")
+	waitForText(ctx, t, "#latest", "503")
 	waitForText(ctx, t, "#problems", "payments.shop")
-	runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")))
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors: %q", list)
 	}

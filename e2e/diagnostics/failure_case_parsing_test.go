@@ -30,12 +30,14 @@ type failureTable struct {
 // Each "ask" line is a request in the fixture format of package fake, and there
 // may be several. The "reason" and "look at" lines are substrings of the
 // proxy's report. A denial has a "policy" line instead of "cause", and a
-// configuration problem has a "problem" line.
+// configuration problem has a "problem" line. The cause of a failure that the
+// client does not see is in a "retried" or "skipped" line.
 type failureCase struct {
 	title                                           string
 	requestLines                                    []string
 	wantCause, wantDenyingPolicy, wantConfigProblem string
 	wantReason, wantHint                            string
+	wantRetried, wantSkipped                        string
 	// applicationStatus is the status of a response that the application sent,
 	// for rows that are neither failures nor denials.
 	applicationStatus string
@@ -101,18 +103,24 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		case set("application", &r.applicationStatus), set("service", &r.calledService),
 			set("backend", &r.wantTapBackend),
 			set("rewritten", &r.wantTapRewrittenPath):
+		case set("retried", &r.wantRetried), set("skipped", &r.wantSkipped):
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
 		default:
 			t.Fatalf("%q says nothing in %q", line, block)
 		}
 	}
-	if r.wantReason == "" || r.wantCause+r.wantDenyingPolicy+r.wantConfigProblem+r.applicationStatus == "" {
+	if r.wantReason == "" || r.subject() == "" {
 		t.Fatalf("%q has no reason, or nothing that it is about", block)
 	}
 	return r
 }
 
+// subject returns the cause, policy, problem or status that r is about.
+func (r *failureCase) subject() string {
+	return r.wantCause + r.wantDenyingPolicy + r.wantConfigProblem + r.applicationStatus + r.wantRetried + r.wantSkipped
+}
+
 func (r *failureCase) String() string {
-	return fmt.Sprintf("%s: %s", r.wantCause+r.wantDenyingPolicy+r.wantConfigProblem+r.applicationStatus, r.title)
+	return fmt.Sprintf("%s: %s", r.subject(), r.title)
 }

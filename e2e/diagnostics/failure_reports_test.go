@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
@@ -101,10 +104,11 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
 		return err
 	}
-	metrics := string(w.httpGet(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
+	scrape := string(w.httpGet(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
 	matchesRow := func(reason, lookAt string) bool {
 		return strings.Contains(reason, r.wantReason) && strings.Contains(lookAt, r.wantHint)
 	}
+	matchesGroup := func(c diagnosis.FailureCount) bool { return matchesRow(c.Reason, c.TroubleshootingHint) }
 	var logged, series string
 	shown := false
 	switch {
@@ -118,15 +122,21 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 			`waypoint_authz_decisions_total{policy="`+r.wantDenyingPolicy+`"`
 		shown = slices.ContainsFunc(top.PolicyDecisionCounts, func(p admin.PolicyDecisionCount) bool {
 			return p.Policy == r.wantDenyingPolicy && p.Result == "denied" && p.Decisions > 0
-		})
+		}) && slices.ContainsFunc(top.Denials, func(d *tap.Request) bool { return matchesRow(d.Reason, r.wantHint) })
+	case r.wantRetried != "":
+		logged, series = `needed a retry".* cause=`+r.wantRetried+" ", "istio_requests_total{"
+		shown = slices.ContainsFunc(top.Retried, matchesGroup) &&
+			slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool { return c.Retries > 0 })
+	case r.wantSkipped != "":
+		logged = `skipped a broken filter".* cause=` + r.wantSkipped + " "
+		series = `waypoint_problems{problem="failing_open"}`
+		shown = slices.ContainsFunc(top.FailedOpen, matchesGroup)
 	case r.applicationStatus != "":
 		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.ClientErrorsFromBackends, func(c diagnosis.FailureCount) bool {
-			return matchesRow(c.Reason, c.TroubleshootingHint)
-		})
+		shown = slices.ContainsFunc(top.ClientErrorsFromBackends, matchesGroup)
 		// Istio's metric has no response flag for a status that the application
 		// sent.
-		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
+		scrape = strings.Join(slices.DeleteFunc(strings.SplitAfter(scrape, "\n"), func(line string) bool {
 			return !strings.Contains(line, `response_code="`+r.applicationStatus+`"`) ||
 				!strings.Contains(line, `response_flags="-"`)
 		}), "")
@@ -146,16 +156,35 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.FailureCounts,
 			top.PolicyDecisionCounts, top.OngoingProxyProblems)
 	}
-	if !hasNonzeroSeries(metrics, series) {
+	if !hasNonzeroSeries(scrape, series) {
 		return fmt.Errorf("%s is not above 0", series)
 	}
-	return nil
+	return w.checkRecent(r)
 }
 
-// hasNonzeroSeries reports whether metrics has a nonzero series that starts
+// checkRecent verifies that /recent has the request that r describes.
+func (w *meshWithDiagnostics) checkRecent(r *failureCase) error {
+	if r.wantConfigProblem != "" {
+		return nil // it belongs to no request
+	}
+	body := w.httpGet(w.admin.AdminAddr().String(), "/recent")
+	var recent admin.RecentResponse
+	if err := json.Unmarshal(body, &recent); err != nil {
+		return err
+	}
+	for _, got := range recent.Requests {
+		if got.RespondedBy == "application" && strconv.Itoa(got.Status) == r.applicationStatus ||
+			got.Cause == r.wantCause && strings.Contains(got.Reason+got.Retried+got.FailedOpen, r.wantReason) {
+			return nil
+		}
+	}
+	return fmt.Errorf("/recent has no request with the reason %q: %s", r.wantReason, body)
+}
+
+// hasNonzeroSeries reports whether scrape has a nonzero series that starts
 // with the prefix series. It ignores series with result="allowed".
-func hasNonzeroSeries(metrics, series string) bool {
-	for line := range strings.Lines(metrics) {
+func hasNonzeroSeries(scrape, series string) bool {
+	for line := range strings.Lines(scrape) {
 		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") &&
 			!strings.Contains(line, `result="allowed"`) {
 			return true

@@ -34,6 +34,12 @@ var misbehavingPodApps = map[string]fake.Image{
 	"old":     fixedReplyPodApp("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
 	"twice-chunked": fixedReplyPodApp(
 		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+	"cookies": fixedReplyPodApp("HTTP/1.1 200 OK\r\n" + strings.Repeat("set-cookie: a=b\r\n", 120) + "\r\n"),
+	"http2-only": func(_ *fake.Pod, l net.Listener) {
+		s := &http.Server{Handler: http.NotFoundHandler(), Protocols: new(http.Protocols)}
+		s.Protocols.SetUnencryptedHTTP2(true)
+		_ = s.Serve(l) // returns when the listener is closed
+	},
 	"one-request": closeOnSecondRequest,
 	"endless": newAppThatRepliesWithoutClosing(
 		"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),

@@ -34,8 +34,8 @@ import (
 )
 
 // failingMeshYAML defines a service without pods, a service that fails closed
-// because of a missing plugin, an unreachable authorization service, and an
-// access log on a full disk.
+// because of a missing plugin, a skipped plugin, an unreachable authorization
+// service, and an access log on a full disk.
 const failingMeshYAML = `
 apiVersion: v1
 kind: Service
@@ -62,6 +62,14 @@ metadata: {name: closed}
 spec:
   targetRefs: [{kind: Service, group: "", name: echo-v1}]
   url: file:///plugins/none.wasm
+---
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: skipped}
+spec:
+  targetRefs: [{kind: Service, group: "", name: orders}]
+  url: file:///plugins/none.wasm
+  failStrategy: FAIL_OPEN
 ---
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -21,10 +22,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
+type tapOptions struct {
+	filter tap.Filter
+	last   int
+	raw    bool
+	target waypointSelectionFlags
+}
+
 func tapCommand() *cobra.Command {
-	var service, path, status, client string
-	var raw bool
-	var target waypointSelectionFlags
+	var o tapOptions
 	c := &cobra.Command{
 		Use:   "tap [GATEWAY]",
 		Short: "Stream a waypoint's requests with their decisions and failure reasons",
@@ -32,47 +38,104 @@ func tapCommand() *cobra.Command {
 reason for any denial or failure. At most 100 requests per second are shown for
 each replica. The output reports how many were skipped.
 
+With --last, print the latest denied and failed requests and exit. Each replica
+keeps 200 of them, without their queries and header values.
+
 ` + waypointSelectionHelp,
-		Example: `  waypoint tap -n shop --status denied
+		Example: `  waypoint tap -n shop --last 20
+  waypoint tap -n shop --status denied
   waypoint tap -n shop cart-waypoint --service cart --json`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			base, err := target.adminURL(cmd, args)
+		RunE: o.run,
+	}
+	o.target.registerIncludingAdminAddress(c)
+	f := c.Flags()
+	f.StringVar(&o.filter.Service, "service", "", "show only services whose hostname contains this text")
+	f.StringVar(&o.filter.Path, "path", "", "show only paths with this prefix")
+	f.StringVar(&o.filter.Status, "status", "",
+		"show only this status (503), status class (5xx), \"denied\" or \"failed\"")
+	f.StringVar(&o.filter.Client, "client", "",
+		"show only this NAMESPACE/ACCOUNT, or clients whose identity or address contains this text")
+	f.StringVar(&o.filter.Cause, "cause", "", "show only failures with this cause, such as no_endpoints")
+	f.IntVar(&o.last, "last", 0, "print this many of the latest denied and failed requests, and exit")
+	f.BoolVar(&o.raw, "json", false, "print each request as a line of JSON")
+	complete.FlagValues(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
+	complete.FlagValues(c, "cause", tap.CauseNames()...)
+	return c
+}
+
+func (o *tapOptions) run(cmd *cobra.Command, args []string) error {
+	base, err := o.target.adminURL(cmd, args)
+	if err != nil {
+		return err
+	}
+	if err := o.filter.Check(); err != nil {
+		return usageError{err}
+	}
+	if cmd.Flags().Changed("last") && o.last < 1 {
+		return usageError{fmt.Errorf("invalid --last %d: must be at least 1", o.last)}
+	}
+	if base != "" && o.last == 0 {
+		return printTapStream(cmd.Context(), base+"/tap?"+o.query().Encode(), o.raw, cmd.OutOrStdout())
+	}
+	if base != "" {
+		recent, err := replicas.FetchRecent(cmd.Context(), base, o.query())
+		if errors.As(err, new(*url.Error)) {
+			return adminUnreachableError(err)
+		} else if err != nil {
+			return err
+		}
+		return o.printRecent(cmd, recent)
+	}
+	return o.target.connectToWaypointPodsAndRun(cmd, args,
+		func(ctx context.Context, set *replicas.WaypointPodTracker) error {
+			if o.last == 0 {
+				return set.Tap(ctx, o.query(), tapPrinter(cmd.OutOrStdout(), o.raw),
+					func(coverage *admin.ReplicaQuerySummary) {
+						fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
+					})
+			}
+			recent, err := set.Recent(ctx, o.query(), o.last)
 			if err != nil {
 				return err
 			}
-			q := url.Values{}
-			for name, value := range map[string]string{
-				"service": service, "path": path, "status": status, "client": client,
-			} {
-				if value != "" {
-					q.Set(name, value)
-				}
-			}
-			if base != "" {
-				return printTapStream(cmd.Context(), base+"/tap?"+q.Encode(), raw, cmd.OutOrStdout())
-			}
-			if err := (tap.Filter{Status: status}).Check(); err != nil {
-				return usageError{err}
-			}
-			return target.connectToWaypointPodsAndRun(cmd, args,
-				func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-					return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw),
-						func(coverage *admin.ReplicaQuerySummary) {
-							fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
-						})
-				})
-		},
+			fmt.Fprintf(cmd.ErrOrStderr(), "Waypoint %s: %s\n", set.WaypointName(), recent.Replicas)
+			return o.printRecent(cmd, recent)
+		})
+}
+
+// query returns the parameters for /tap or /recent.
+func (o *tapOptions) query() url.Values {
+	q := url.Values{}
+	for name, value := range map[string]string{
+		"service": o.filter.Service,
+		"path":    o.filter.Path,
+		"status":  o.filter.Status,
+		"client":  o.filter.Client,
+		"cause":   o.filter.Cause,
+	} {
+		if value != "" {
+			q.Set(name, value)
+		}
 	}
-	target.registerIncludingAdminAddress(c)
-	f := c.Flags()
-	f.StringVar(&service, "service", "", "show only services whose hostname contains this text")
-	f.StringVar(&path, "path", "", "show only paths with this prefix")
-	f.StringVar(&status, "status", "", "show only this status (503), status class (5xx), \"denied\" or \"failed\"")
-	f.StringVar(&client, "client", "", "show only clients whose identity or address contains this text")
-	complete.FlagValues(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
-	f.BoolVar(&raw, "json", false, "print each request as a line of JSON")
-	return c
+	if o.last > 0 {
+		q.Set("last", strconv.Itoa(o.last))
+	}
+	return q
+}
+
+// printRecent prints the requests in the order of a live stream, oldest first.
+func (o *tapOptions) printRecent(cmd *cobra.Command, recent *admin.RecentResponse) error {
+	if len(recent.Requests) == 0 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "No recent denied or failed request matches. Successful requests are not kept.")
+	}
+	emit := tapPrinter(cmd.OutOrStdout(), o.raw)
+	for _, r := range slices.Backward(recent.Requests) {
+		if err := emit(r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // printTapStream prints the tap stream at address, the URL of a single
@@ -134,11 +197,21 @@ func formatTapLine(l *admin.TapStreamMessage) string {
 	if to := r.Backend + r.RewrittenPath; to != "" {
 		target += " (sent to " + to + ")"
 	}
-	text := fmt.Sprintf("%s %s %s from %s: %s in %s", r.At.Local().Format(time.TimeOnly), cmp.Or(r.Method, "TCP"),
+	layout := time.TimeOnly
+	if time.Since(r.At) > 12*time.Hour { // a recent request can be days old
+		layout = time.DateTime
+	}
+	text := fmt.Sprintf("%s %s %s from %s: %s in %s", r.At.Local().Format(layout), cmp.Or(r.Method, "TCP"),
 		target, r.Client, result,
 		time.Duration(r.Millis*float64(time.Millisecond)).Round(100*time.Microsecond))
 	if r.Reason != "" {
 		text += ": " + r.Reason
+	}
+	if r.Retried != "" {
+		text += fmt.Sprintf("; needed %d attempts because %s", r.Attempts, r.Retried)
+	}
+	if r.FailedOpen != "" {
+		text += "; FAILED OPEN: " + r.FailedOpen
 	}
 	return missed + sanitizeForTerminal(text) + "\n"
 }

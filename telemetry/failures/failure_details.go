@@ -49,6 +49,9 @@ type Failure struct {
 	// ReusedConnection reports that the endpoint closed an idle keep-alive
 	// connection just as the proxy sent the request on it.
 	ReusedConnection bool `json:"reused_connection,omitempty"`
+	// FailedOpen reports that the request continued without the filter that
+	// failed.
+	FailedOpen bool `json:"failed_open,omitempty"`
 	// RedirectLoop reports that the response redirects to a URL that is
 	// redirected again, without end.
 	RedirectLoop bool `json:"redirect_loop,omitempty"`
@@ -209,4 +212,23 @@ func joinLines(s string) string {
 		b.WriteString(line)
 	}
 	return b.String()
+}
+
+// HashReason returns a hash of the given message that ignores digits and quoted
+// strings. Messages that differ only in times, addresses or client input
+// therefore have the same hash.
+func HashReason(sentence string) uint64 {
+	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
+	sum, quoted := uint64(offset), false
+	for i := range len(sentence) {
+		b := sentence[i]
+		switch {
+		case b == '"' && (i == 0 || sentence[i-1] != '\\'):
+			quoted = !quoted
+		case quoted, b >= '0' && b <= '9':
+		default:
+			sum = (sum ^ uint64(b)) * prime
+		}
+	}
+	return sum
 }

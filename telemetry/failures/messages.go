@@ -27,6 +27,9 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 	if f.Phase != "" {
 		return f.explainTimeoutPhase()
 	}
+	if f.FailedOpen {
+		return f.explainFailOpen()
+	}
 	switch f.Cause.category() {
 	case categoryClient:
 		return f.explainClientFailure()
@@ -67,11 +70,24 @@ func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 			"endpoints), and the time to connect to the endpoint."
 }
 
+func (f *Failure) explainFailOpen() (reason, hint string) {
+	reason = f.errorDetailOrDefault("a filter failed") + "; the request continued without the filter's checks"
+	if f.Cause == FilterFailed {
+		return reason,
+			"Fix the script, plugin or processor. Until then, do not rely on it to reject or change requests."
+	}
+	return reason, "Check that the service is running and that its configured port and timeout are correct."
+}
+
 func (f *Failure) explainClientFailure() (reason, hint string) {
 	switch f.Cause {
 	case BadRequest:
-		return "the waypoint rejected the request: " + f.errorDetailOrDefault("it is not valid HTTP"),
-			"Check the client and any proxies between it and the waypoint."
+		reason = "the waypoint rejected the request: " + f.errorDetailOrDefault("it is not valid HTTP")
+		if f.Status == 413 {
+			return reason,
+				"Either send a smaller body, or raise the limit in the EnvoyFilter or extension that sets it."
+		}
+		return reason, "Check the client and any proxies between it and the waypoint."
 	case SlowClient:
 		return "the client did not send its complete request" + f.formatTimeoutForMessage(),
 			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.describeTimeoutSetting())
@@ -121,6 +137,11 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 		return "the call to the rate limit service failed",
 			"Check that the rate limit service named in the EnvoyFilter is running."
 	case FilterFailed:
+		if f.Status == 413 {
+			return f.errorDetailOrDefault("the request body is too large for a filter"),
+				"Either change the script or plugin so that it does not read the whole body, or raise the limit " +
+					"with an EnvoyFilter."
+		}
 		return f.errorDetailOrDefault("a filter failed"),
 			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
 				"the filter to %s.", f.Service.nameWithoutPort())
@@ -176,6 +197,8 @@ func (f *Failure) explainRouteFailure() (reason, hint string) {
 		fmt.Sprintf("Check directResponse in %s.", route)
 }
 
+const servicePortHint = "Use the Service's port, not its targetPort."
+
 func (f *Failure) explainServiceFailure() (reason, hint string) {
 	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.nameWithoutPort()), f.destinationRuleName()
 	switch f.Cause {
@@ -186,14 +209,15 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 				fmt.Sprintf("Check that %s defines subset %s, spelled as in %s.", pool, f.Subset, rule)
 		}
 		if f.Service.Host == "" {
-			return rule + " sends the request to a backend that does not exist",
-				fmt.Sprintf("Check the names, namespaces and ports of the backends in %s.", rule)
+			return rule + " sends the request to a Service or port that does not exist; istiod does not say which",
+				fmt.Sprintf("Check the names, namespaces and ports of the backends in %s. %s", rule, servicePortHint)
 		}
 		return fmt.Sprintf("%s sends the request to %s, but that service or port does not exist", rule, f.Service),
-			fmt.Sprintf("Check the name, namespace and port of the destination in %s. istiod does not send "+
-				"ExternalName Services to a waypoint; use a ServiceEntry instead.", rule)
+			fmt.Sprintf("Check the name, namespace and port of the destination in %s. %s istiod does not send "+
+				"ExternalName Services to a waypoint; use a ServiceEntry instead.", rule, servicePortHint)
 	case NoEndpoints:
-		return fmt.Sprintf("%s has no endpoints: its selector matches no ready pod", f.Service),
+		return fmt.Sprintf("%s has no endpoints: its selector matches no ready pod, or no pod has its named "+
+				"targetPort", f.Service),
 			fmt.Sprintf("Check that the selector of %s matches the pod labels and that the pods are ready. If "+
 				"targetPort is a name, check that the pods have a port with that name.", f.Service.nameWithoutPort())
 	case EmptySubset:
@@ -304,15 +328,22 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 					"If the restart count of %s is rising, the application is crashing instead.",
 					f.destinationRuleName(), endpoint.shortName())
 		}
-		hint = f.crashHint()
-		if f.Protocol != "" {
-			hint += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as "+
-				"declared by %s.", f.Protocol, f.describeProtocolSetting())
+		reason = fmt.Sprintf("%s closed the connection without responding", endpoint)
+		if f.Protocol == "" {
+			return reason, f.crashHint()
 		}
-		return fmt.Sprintf("%s closed the connection without responding", endpoint), hint
+		return fmt.Sprintf("%s, and no request to this port has succeeded: either it expects another protocol "+
+				"than plaintext %s, or it crashes", reason, f.Protocol),
+			fmt.Sprintf("Check that the application serves %s without TLS, as declared by %s. %s", f.Protocol,
+				f.describeProtocolSetting(), f.crashHint())
 	case CutOff:
 		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.crashHint()
 	case BadAnswer:
+		if f.Setting != "" {
+			return fmt.Sprintf("the response from %s exceeds a limit of the waypoint: %s", endpoint, f.Said),
+				fmt.Sprintf("Either reduce the application's response headers, such as Set-Cookie, or raise the "+
+					"cluster's %s with an EnvoyFilter.", f.Setting)
+		}
 		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.errorDetailOrDefault("no details")),
 			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.",
 				f.Service.nameWithoutPort(), logs)

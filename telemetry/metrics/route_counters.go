@@ -47,6 +47,9 @@ type RouteCounts struct {
 	Requests uint64 `json:"requests"`
 	Errors   uint64 `json:"errors"`
 	Denied   uint64 `json:"denied"`
+	// Retries is the number of upstream attempts after the first of each
+	// request.
+	Retries uint64 `json:"retries,omitempty"`
 	// Durations is the latency histogram of the requests that were not denied.
 	// Empty buckets are omitted.
 	Durations []DurationCount `json:"durations"`
@@ -62,6 +65,7 @@ type DurationCount struct {
 
 type routeCounters struct {
 	requests, failedRequests, deniedRequests atomic.Uint64
+	retries                                  atomic.Uint64
 	latencyBuckets                           [numDurationBuckets]atomic.Uint64
 }
 
@@ -104,6 +108,9 @@ func (t *Routes) Observe(r *telemetry.Record) {
 		return
 	case r.Failed():
 		c.failedRequests.Add(1)
+	}
+	if r.Attempts > 1 {
+		c.retries.Add(uint64(r.Attempts - 1))
 	}
 	d, _ := r.Duration.Get()
 	c.latencyBuckets[durationBucketIndex(uint64(d.Microseconds()))].Add(1)
@@ -180,6 +187,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 		r := RouteCounts{
 			RouteKey: k, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load(), Durations: []DurationCount{},
 		}
+		r.Retries = c.retries.Load()
 		// Load requests last. Observe increments it first, so a snapshot never
 		// has more errors than requests.
 		r.Requests = c.requests.Load()

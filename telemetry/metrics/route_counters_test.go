@@ -60,8 +60,8 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	if time.Since(since) > time.Minute {
 		t.Errorf("since %v", since)
 	}
-	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
-		"tcp } 1 0 0 [{0 1}]}]"
+	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 0 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
+		"tcp } 1 0 0 0 [{0 1}]}]"
 	if fmt.Sprint(got) != want {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}

@@ -2,10 +2,12 @@ package tap
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
 // A Filter selects the requests that a subscriber to the live request feed (a
@@ -13,20 +15,26 @@ import (
 // matches every request.
 type Filter struct {
 	// Service is a substring of the host name of the called Service or of its
-	// backend. Client is a substring of the client's identity or address.
+	// backend. Client is a substring of the client's identity or address, or
+	// its service account as NAMESPACE/ACCOUNT.
 	Service, Client string
 	// Path is a prefix of the original or the rewritten path.
 	Path string
 	// Status is a status code such as "503", a class such as "5xx", "denied"
 	// for requests denied by policy, or "failed" for all unsuccessful requests.
 	Status string
-	// Cause is the name of a failure cause, such as "no_endpoints".
+	// Cause is the name of a failure cause, such as "no_endpoints". It also
+	// matches a failure that was retried or that failed open.
 	Cause string
 }
 
 // Check returns an error unless f.Status is empty, a status code such as "503",
-// a status class such as "5xx", "denied" or "failed".
+// a status class such as "5xx", "denied" or "failed". It also returns an error
+// if f.Cause is not the name of a cause.
 func (f Filter) Check() error {
+	if names := CauseNames(); f.Cause != "" && !slices.Contains(names, f.Cause) {
+		return fmt.Errorf("invalid cause %q: must be one of %s", f.Cause, strings.Join(names, ", "))
+	}
 	if f.Status == "" || f.Status == statusFilterDenied || f.Status == statusFilterFailed {
 		return nil
 	}
@@ -47,31 +55,64 @@ const (
 	statusFilterFailed = "failed"
 )
 
+// CauseNames returns the valid values of [Filter.Cause], sorted.
+func CauseNames() []string {
+	names := make([]string, failures.NumCauses)
+	for i := range names {
+		names[i] = failures.Cause(i).String()
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Match reports whether the request or TCP session r passes the filter.
 func (f Filter) Match(r *telemetry.Record) bool {
+	failed := r.Failure != nil || r.Tolerated != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
+		r.Protocol != "" && r.ResponseCode == 0
 	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
-		(containsFold(r.PeerPrincipal, f.Client) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
-		f.matchesStatus(r) &&
-		(f.Cause == "" || r.Failure != nil && r.Failure.Cause.String() == f.Cause)
+		(f.matchIdentity(r.PeerPrincipal) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
+		f.matchStatus(r.ResponseCode, r.Denied(), failed) &&
+		f.matchCause(r.Failure, r.Tolerated)
+}
+
+// matchEntry is like Match, for a request that a [Recent] has kept.
+func (f Filter) matchEntry(e *entry) bool {
+	r := &e.request
+	return (containsFold(r.Service, f.Service) || containsFold(r.Backend, f.Service)) &&
+		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.RewrittenPath, f.Path)) &&
+		(f.matchIdentity(r.Client) || containsFold(r.ClientIP, f.Client)) &&
+		f.matchStatus(r.Status, r.Verdict == "denied", true) &&
+		f.matchCause(e.failure, e.tolerated)
 }
 
 func containsFold(s, part string) bool {
 	return part == "" || strings.Contains(strings.ToLower(s), strings.ToLower(part))
 }
 
-func (f Filter) matchesStatus(r *telemetry.Record) bool {
-	isDenied := r.Authz.Verdict != nil && !r.Authz.Allowed
+func (f Filter) matchIdentity(identity string) bool {
+	if containsFold(identity, f.Client) {
+		return true
+	}
+	namespace, account, ok := strings.Cut(f.Client, "/")
+	return ok && strings.HasSuffix(identity, "/ns/"+namespace+"/sa/"+account)
+}
+
+func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {
+	return f.Cause == "" || failure != nil && failure.Cause.String() == f.Cause ||
+		tolerated != nil && tolerated.Cause.String() == f.Cause
+}
+
+func (f Filter) matchStatus(status int, denied, failed bool) bool {
 	switch f.Status {
 	case "":
 		return true
 	case statusFilterDenied:
-		return isDenied
+		return denied
 	case statusFilterFailed:
-		return isDenied || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
-			r.Protocol != "" && r.ResponseCode == 0
+		return denied || failed
 	}
-	code := strconv.Itoa(r.ResponseCode)
+	code := strconv.Itoa(status)
 	class, isClass := strings.CutSuffix(strings.ToLower(f.Status), "xx")
 	return code == f.Status || isClass && strings.HasPrefix(code, class)
 }

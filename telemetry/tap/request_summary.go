@@ -1,9 +1,12 @@
 package tap
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
 // A Request summarizes a completed HTTP request or TCP session. Its JSON keys
@@ -16,7 +19,8 @@ type Request struct {
 	Host     string `json:"host,omitempty"`
 	Protocol string `json:"protocol,omitempty"`
 	// Client is the client's identity, or its IP address if it has no identity.
-	Client string `json:"client"`
+	Client   string `json:"client"`
+	ClientIP string `json:"client_ip,omitempty"`
 	// Service and Port are those that the client called.
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
@@ -31,6 +35,10 @@ type Request struct {
 	RespondedBy string `json:"responded_by,omitempty"`
 	// Endpoint is the upstream endpoint of the last attempt.
 	Endpoint string `json:"endpoint,omitempty"`
+	// EndpointPod is that endpoint's pod as NAME.NAMESPACE, if it is known.
+	EndpointPod string `json:"endpoint_pod,omitempty"`
+	// Attempts is the number of upstream attempts, if there were several.
+	Attempts int `json:"attempts,omitempty"`
 	// Status is the HTTP status, or 0 if no response was sent. GRPCStatus is
 	// nil if there is no gRPC status.
 	Status     int     `json:"status"`
@@ -44,52 +52,108 @@ type Request struct {
 	// decision.
 	Verdict string `json:"verdict,omitempty"`
 	Policy  string `json:"policy,omitempty"`
+	// Action is the action of the evaluated policies, such as "DENY". Rule is
+	// the index of the rule that matched, if one did.
+	Action string `json:"action,omitempty"`
+	Rule   string `json:"rule,omitempty"`
 	// Cause is the name of the failure cause, if the request failed.
 	Cause string `json:"cause,omitempty"`
 	// Reason explains why the request was denied or why it failed.
 	Reason string `json:"reason,omitempty"`
-	// LookAt is a troubleshooting hint for a failed request.
+	// Retried is the failure of the previous attempt of a request that was
+	// retried. FailedOpen is the failure of a filter that the request skipped.
+	Retried    string `json:"retried,omitempty"`
+	FailedOpen string `json:"failed_open,omitempty"`
+	// LookAt is a troubleshooting hint for the failure.
 	LookAt string `json:"look_at,omitempty"`
 	ID     string `json:"id,omitempty"`
 	Trace  string `json:"trace,omitempty"`
 }
 
+// End returns the time at which the request completed.
+func (s *Request) End() time.Time {
+	return s.At.Add(time.Duration(s.Millis * float64(time.Millisecond)))
+}
+
 func newRequestSummary(r *telemetry.Record) *Request {
+	s := &Request{}
+	s.fill(r, func(path string) string { return path })
+	s.describeFailures(r.Failure, r.Tolerated)
+	return s
+}
+
+// fill copies the fields of r to s, except for its failures. It passes the
+// paths through cleanPath.
+func (s *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
 	took, _ := r.Duration.Get()
-	out := &Request{
-		At: r.Start, Method: truncatedCopy(r.Method), Path: truncatedCopy(r.OriginalPath()),
-		Host: truncatedCopy(r.Authority), Protocol: string(r.Protocol),
-		Client: truncatedCopy(r.PeerPrincipal), Service: truncatedCopy(r.CalledService()),
-		Backend: truncatedCopy(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: truncatedCopy(r.RouteName),
-		Endpoint: truncatedCopy(r.UpstreamHost), Status: r.ResponseCode, Millis: float64(took.Microseconds()) / 1000,
-		Received: r.BytesReceived, Sent: r.BytesSent, ID: truncatedCopy(r.RequestID), Trace: truncatedCopy(r.TraceID),
+	*s = Request{
+		At:       r.Start,
+		Method:   truncatedCopy(r.Method),
+		Path:     truncatedCopy(cleanPath(r.OriginalPath())),
+		Host:     truncatedCopy(r.Authority[strings.LastIndexByte(r.Authority, '@')+1:]), // omits a password
+		Protocol: string(r.Protocol),
+		Client:   truncatedCopy(r.PeerPrincipal),
+		Service:  truncatedCopy(r.CalledService()),
+		Backend:  truncatedCopy(r.BackendService()),
+		Port:     r.DownstreamLocal.Port(),
+		Route:    truncatedCopy(r.RouteName),
+		Endpoint: truncatedCopy(r.UpstreamHost),
+		Status:   r.ResponseCode,
+		Millis:   float64(took.Microseconds()) / 1000,
+		Received: r.BytesReceived,
+		Sent:     r.BytesSent,
+		ID:       truncatedCopy(r.RequestID),
+		Trace:    truncatedCopy(r.TraceID),
 	}
 	if r.Path != r.OriginalPath() {
-		out.RewrittenPath = truncatedCopy(r.Path)
+		s.RewrittenPath = truncatedCopy(cleanPath(r.Path))
 	}
 	if r.ResponseCode != 0 {
-		out.RespondedBy = "waypoint"
+		s.RespondedBy = "waypoint"
 		if r.FromApplication() {
-			out.RespondedBy = "application"
+			s.RespondedBy = "application"
 		}
 	}
-	if out.Client == "" {
-		out.Client = r.DownstreamRemote.Addr().String()
+	if r.DownstreamRemote.IsValid() {
+		s.ClientIP = r.DownstreamRemote.Addr().String()
+	}
+	s.Client = cmp.Or(s.Client, s.ClientIP)
+	if p := r.Destination; p != nil && p.Name != "" && s.Endpoint != "" {
+		s.EndpointPod = truncatedCopy(p.Name + "." + p.Namespace)
+	}
+	if r.Attempts > 1 {
+		s.Attempts = r.Attempts
 	}
 	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		out.GRPCStatus = &code
+		s.GRPCStatus = &code
 	}
 	if r.Flags != 0 {
-		out.Flags = r.Flags.String()
+		s.Flags = r.Flags.String()
 	}
-	if r.Authz.Verdict != nil {
-		out.Verdict, out.Policy = r.Authz.Result(), truncatedCopy(r.Authz.Policy)
-		if !r.Authz.Allowed {
-			out.Reason = truncatedCopy(r.Authz.Reason())
+	if v := r.Authz.Verdict; v != nil {
+		s.Verdict, s.Policy = v.Result(), truncatedCopy(v.Policy)
+		s.Action, s.Rule = v.Action, v.Rule
+		if !v.Allowed {
+			s.Reason = truncatedCopy(r.Authz.Reason())
+			if r.Protocol == "" && (v.Action == "ALLOW" || v.Action == "DENY") {
+				s.Reason += telemetry.TCPDenialHint
+			}
 		}
 	}
-	if f := r.Failure; f != nil {
-		out.Cause, out.Reason, out.LookAt = f.Cause.String(), f.Reason(), f.Hint()
+}
+
+// describeFailures adds the failure that ended the request and the one that it
+// tolerated. Either may be nil.
+func (s *Request) describeFailures(failure, tolerated *failures.Failure) {
+	switch {
+	case tolerated == nil:
+	case tolerated.FailedOpen:
+		s.FailedOpen, s.LookAt = tolerated.Reason(), tolerated.Hint()
+	case failure == nil:
+		s.Retried, s.LookAt = tolerated.Reason(), tolerated.Hint()
 	}
-	return out
+	if failure != nil {
+		s.Cause = failure.Cause.String()
+		s.Reason, s.LookAt = failure.Reason(), failure.Hint()
+	}
 }

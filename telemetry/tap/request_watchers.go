@@ -1,5 +1,6 @@
 // Package tap streams completed requests to live watchers, such as the admin UI
-// and "waypoint tap".
+// and "waypoint tap". It also keeps the latest unsuccessful requests; see
+// [Recent].
 //
 // A watcher never blocks a request. A watcher that is slow, or whose filter
 // matches more requests than a person can read, misses requests and can find

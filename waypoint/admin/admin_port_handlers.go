@@ -62,6 +62,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/memory", "memory usage", false, s.serveMemory},
 		{"/quitquitquit", "exit without draining", true, s.quitHandler("handling /quitquitquit on the admin port")},
 		{"/ready", "server state; status 200 when LIVE", false, s.serveReady},
+		{"/recent", recentHelp, false, s.serveRecent},
 		{"/reopen_logs", "reopen access log files after rotation", true, s.serveReopenLogs},
 		{"/reset_counters", "not supported; Prometheus counters are never reset", true, noReset},
 		{"/runtime", "Envoy runtime values (always empty)", false, noRuntime},

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
@@ -44,6 +45,9 @@ type Proxy interface {
 	TrafficHistory() *history.Recorder
 	// WorkloadCount returns the number of workloads known through WDS.
 	WorkloadCount() int
+	// WorkloadOf returns the workload behind an endpoint, or nil if it is
+	// unknown.
+	WorkloadOf(*compiled.Endpoint) *telemetry.Peer
 	// ConnectionCounts returns the total and the currently open number of
 	// connections on the HBONE port.
 	ConnectionCounts() (accepted uint64, active int64)

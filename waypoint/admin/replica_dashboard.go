@@ -20,6 +20,9 @@ type MultiReplicaDataSource interface {
 	// GetFromAllPods sends a GET request for path to every pod and returns the
 	// responses by pod name.
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
+	// Recent returns the merged /recent response for query. If last is
+	// positive, it has at most that many requests.
+	Recent(ctx context.Context, query url.Values, last int) (*RecentResponse, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
 	Tap(
@@ -72,6 +75,7 @@ func NewMultiReplicaUIHandler(replicas MultiReplicaDataSource) http.Handler {
 			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
 			false, d.serveHistory,
 		},
+		{"/recent", recentHelp, false, d.serveRecent},
 		{
 			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
 			d.serveServices,

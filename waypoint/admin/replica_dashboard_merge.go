@@ -110,6 +110,8 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 	v.ConfigErrors, v.Policies = appendUnique(v.ConfigErrors, other.ConfigErrors),
 		appendUnique(v.Policies, other.Policies)
 	v.Routes = appendUnique(v.Routes, other.Routes)
+	v.Rules = appendUnique(v.Rules, other.Rules)
+	v.Skipped = appendUnique(v.Skipped, other.Skipped)
 	index := map[[2]string]int{}
 	for i, e := range v.EndpointDetails {
 		index[[2]string{e.Cluster, e.Address}] = i

@@ -23,6 +23,10 @@ func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
+func (fakeTwoPodWaypoint) Recent(context.Context, url.Values, int) (*RecentResponse, error) {
+	return &RecentResponse{Requests: []*TapStreamMessage{{Pod: "b"}}}, nil
+}
+
 func (fakeTwoPodWaypoint) Tap(
 	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaQuerySummary),
 ) error {
@@ -53,6 +57,9 @@ func TestDashboardMergesReplicaResponses(t *testing.T) {
 		{"GET", "http://localhost/stats/prometheus", "", 200, `n{replica="b",code="200"}2up{replica="a"}1`},
 		{"GET", "http://localhost/tap", "", 200, `{"pod":"a"}`},
 		{"GET", "http://localhost/tap?status=bad", "", 400, "invalidstatus"},
+		{"GET", "http://localhost/recent?last=5", "", 200, `{"pod":"b"}`},
+		{"GET", "http://localhost/recent?last=x", "", 400, "invalidlast"},
+		{"GET", "http://localhost/recent?cause=x", "", 400, "invalidcause"},
 		{"GET", "http://localhost/config_dump", "", 404, ""},
 		{"POST", "http://localhost/quitquitquit", "", 405, "read-only"},
 		{"GET", "http://rebound.example/top", "", 403, "Hostheader"},

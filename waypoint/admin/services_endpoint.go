@@ -24,18 +24,23 @@ type serviceStatus struct {
 	HealthyEndpointCount int `json:"healthy"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.
 	ConfigErrors []string `json:"refused,omitempty"`
+	// Skipped lists the reasons why extensions of the Service do not run.
+	Skipped []string `json:"skipped,omitempty"`
 	// The remaining fields are set only when a single Service is requested.
 	// Policies lists the policies that apply to its requests, as
 	// namespace/name.
 	Policies        []string          `json:"policies,omitempty"`
 	Routes          []string          `json:"routes,omitempty"`
 	EndpointDetails []serviceEndpoint `json:"details,omitempty"`
+	// Rules describes the routes, in the order in which they are matched.
+	Rules []serviceRule `json:"rules,omitempty"`
 }
 
 type serviceEndpoint struct {
 	Cluster        string `json:"cluster"`
 	Address        string `json:"address"`
 	Workload       string `json:"workload,omitempty"` // NAME.NAMESPACE
+	Pod            string `json:"pod,omitempty"`      // NAME.NAMESPACE
 	Health         string `json:"health"`             // as in /clusters
 	ActiveRequests uint64 `json:"active"`
 	TotalRequests  uint64 `json:"requests"`
@@ -61,7 +66,7 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
 		// c is nil for a very new cluster.
 		if v, c := of(name), s.dataSources.Clusters().Get(name); v != nil && c != nil {
-			v.addEndpoints(c, wantHost != "")
+			v.addEndpoints(c, wantHost != "", s.dataSources.Proxy)
 		}
 	}
 	p.EachChain(func(c *compiled.Chain) {
@@ -69,6 +74,13 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 			v.addFilterChain(c, wantHost != "")
 		}
 	})
+	for _, note := range s.dataSources.UnsupportedConfigReport().Notes {
+		if reason, ok := note.SkippedPlugin(); ok {
+			if v := of(note.ResourceKindAndName); v != nil {
+				v.Skipped = append(v.Skipped, reason)
+			}
+		}
+	}
 	if wantHost != "" && len(all) == 0 {
 		http.Error(w, "unknown service "+wantHost, http.StatusNotFound)
 		return
@@ -76,7 +88,7 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	out := []*serviceStatus{}
 	for _, host := range slices.Sorted(maps.Keys(all)) {
 		v := all[host]
-		for _, list := range []*[]string{&v.ConfigErrors, &v.Policies, &v.Routes} {
+		for _, list := range []*[]string{&v.ConfigErrors, &v.Skipped, &v.Policies, &v.Routes} {
 			slices.Sort(*list)
 			*list = slices.Compact(*list)
 		}
@@ -85,7 +97,7 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	writeJSONValue(w, out)
 }
 
-func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
+func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Proxy) {
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
 		v.EndpointCount++
@@ -94,8 +106,12 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 		}
 		if details {
 			e := h.Endpoint()
+			pod := ""
+			if w := proxy.WorkloadOf(e); w != nil && w.Name != "" {
+				pod = w.Name + "." + w.Namespace
+			}
 			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
-				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Health: health,
+				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Pod: pod, Health: health,
 				ActiveRequests: clampToUint64(h.InFlightCount()), TotalRequests: h.Stats.RequestsTotal.Load(),
 				FailedRequests: h.Stats.RequestsError.Load(),
 			})
@@ -119,11 +135,14 @@ func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 	for _, f := range c.HTTP.Filters {
 		v.addPolicies(f.HTTPFilter)
 	}
+	var rules []serviceRule
 	for _, h := range c.HTTP.Routes.VirtualHosts {
 		for _, r := range h.Routes {
 			v.Routes = append(v.Routes, r.Name)
+			rules = append(rules, newServiceRule(c.Name, r))
 		}
 	}
+	v.Rules = appendUnique(v.Rules, rules) // a chain can serve several addresses
 }
 
 func (v *serviceStatus) addPolicies(of any) {

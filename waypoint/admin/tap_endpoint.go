@@ -21,6 +21,9 @@ const tapHeartbeatInterval = 5 * time.Second
 type TapStreamMessage struct {
 	*tap.Request
 	DroppedRequestCount uint64 `json:"missed,omitempty"`
+	// Explain holds the arguments that make "waypoint authz explain" evaluate a
+	// denied request, quoted for a POSIX shell.
+	Explain string `json:"explain,omitempty"`
 	// Pod names the replica in a stream that merges several.
 	Pod string `json:"pod,omitempty"`
 }
@@ -60,6 +63,7 @@ func (s *Server) serveTap(w http.ResponseWriter, r *http.Request) {
 			return
 		case request := <-watcher.Requests:
 			line = TapStreamMessage{Request: request, DroppedRequestCount: watcher.Missed()}
+			line.Explain = explainArgs(request)
 		case <-heartbeat.C:
 			line = TapStreamMessage{DroppedRequestCount: watcher.Missed()}
 		}

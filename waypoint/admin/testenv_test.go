@@ -33,6 +33,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
@@ -177,13 +178,14 @@ func (p *fakeProxy) MetricsRegistry() *metrics.Registry      { return p.registry
 func (p *fakeProxy) UnsupportedConfigReport() *config.UnsupportedConfigReport {
 	return p.unsupportedConfigReport.Load()
 }
-func (p *fakeProxy) FailureLog() *diagnosis.Log        { return diagnosis.NewLog(eventlog.New(nil)) }
-func (p *fakeProxy) LiveRequestTap() *tap.Tap          { return &p.tap }
-func (p *fakeProxy) WorkloadCount() int                { return 7 }
-func (p *fakeProxy) ConnectionCounts() (uint64, int64) { return 7, 3 }
-func (p *fakeProxy) Draining() bool                    { return p.draining.Load() }
-func (p *fakeProxy) StartDrain(skipExit bool)          { p.drainCalls <- skipExit }
-func (p *fakeProxy) ReopenLogs() error                 { return <-p.reopenLogsResult }
+func (p *fakeProxy) FailureLog() *diagnosis.Log                    { return diagnosis.NewLog(eventlog.New(nil)) }
+func (p *fakeProxy) LiveRequestTap() *tap.Tap                      { return &p.tap }
+func (p *fakeProxy) WorkloadOf(*compiled.Endpoint) *telemetry.Peer { return nil }
+func (p *fakeProxy) WorkloadCount() int                            { return 7 }
+func (p *fakeProxy) ConnectionCounts() (uint64, int64)             { return 7, 3 }
+func (p *fakeProxy) Draining() bool                                { return p.draining.Load() }
+func (p *fakeProxy) StartDrain(skipExit bool)                      { p.drainCalls <- skipExit }
+func (p *fakeProxy) ReopenLogs() error                             { return <-p.reopenLogsResult }
 
 func (p *fakeProxy) CompiledConfig() *compiled.Config {
 	return &compiled.Config{Listeners: []*compiled.Listener{{

@@ -2,10 +2,12 @@ package admin
 
 import (
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
@@ -26,12 +28,18 @@ type TopEndpointResponse struct {
 	// CallerCounts are the counts by caller and Service, for the same period as
 	// Routes.
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
-	// ClientErrorsFromBackends count the 404 and 429 responses that came from
-	// applications. They are not failures.
+	// ClientErrorsFromBackends count the 401, 403, 404 and 429 responses that
+	// came from applications. They are not failures.
 	ClientErrorsFromBackends []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	FailureCounts []diagnosis.FailureCount `json:"failures"`
+	// Retried counts the requests that succeeded after a failed attempt, and
+	// FailedOpen those that continued after a filter had failed.
+	Retried    []diagnosis.FailureCount `json:"retried,omitempty"`
+	FailedOpen []diagnosis.FailureCount `json:"failed_open,omitempty"`
+	// Denials has a recent example for each Service and reason, newest first.
+	Denials []*tap.Request `json:"denials,omitempty"`
 	// FailureCauseDescriptions maps each cause in Failures to a short
 	// description.
 	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
@@ -75,8 +83,11 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
 		OngoingProxyProblems: s.dataSources.Problems().ListActiveProblems(),
 	}
-	for i := range t.FailureCounts {
-		t.FailureCauseDescriptions[t.FailureCounts[i].Cause] = t.FailureCounts[i].Cause.Title()
+	log := s.dataSources.FailureLog()
+	t.Retried, t.FailedOpen = log.Retried(), log.FailedOpen()
+	t.Denials = DenialExamples(log.Recent.List(tap.Filter{Status: "denied"}))
+	for _, f := range slices.Concat(t.FailureCounts, t.Retried, t.FailedOpen) {
+		t.FailureCauseDescriptions[f.Cause] = f.Cause.Title()
 	}
 	if err := s.dataSources.Ready(); err != nil {
 		t.NotReadyReason = err.Error()

@@ -23,7 +23,7 @@ var indexHTML string
 // uiAssetNames lists the files that index.html loads.
 var uiAssetNames = []string{
 	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "problems.js",
-	"requests.js", "services.js", "status.js",
+	"request-row.js", "requests.js", "services.js", "status.js",
 }
 
 // contentSecurityPolicy lets the admin UI load only its own assets, so that a

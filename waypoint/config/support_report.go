@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
@@ -69,6 +71,16 @@ type UnappliedResource struct {
 type IgnoredSettingWarning struct {
 	ResourceKindAndName string `json:"resource"`
 	Text                string `json:"text"`
+}
+
+// SkippedPlugin reports whether w is about a plugin that does not run. It
+// returns the text of w, which for such a plugin omits its place in the filter
+// chain.
+func (w IgnoredSettingWarning) SkippedPlugin() (text string, ok bool) {
+	if !strings.Contains(w.Text, filter.SkippedPlugin) {
+		return w.Text, false
+	}
+	return w.Text[max(strings.Index(w.Text, `plugin "`), 0):], true
 }
 
 // A UnsupportedFieldOccurrence is one use of an unsupported xDS field, together

@@ -6,15 +6,20 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// IsStatusOriginAmbiguous reports whether the given HTTP status is commonly
-// sent both by the proxy and by applications. A client that receives such a
+// IsApplicationError reports whether the application responded to r with a
+// status that the proxy commonly sends too. A client that receives such a
 // status cannot tell which of the two sent it.
-func IsStatusOriginAmbiguous(status int) bool {
-	return status == http.StatusNotFound || status == http.StatusTooManyRequests
+func IsApplicationError(r *telemetry.Record) bool {
+	switch r.ResponseCode {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusTooManyRequests:
+		return r.FromApplication()
+	}
+	return false
 }
 
 // A backendResponseLogEvent is the log event for a response that came from the
@@ -41,6 +46,7 @@ func (l *Log) LogApplicationResponse(c *FailedRequestInfo) {
 		return
 	}
 	r := c.TelemetryRecord
+	l.Recent.Add(r)
 	kind := eventlog.EventGroupKey{
 		Cause: "application " + strconv.Itoa(r.ResponseCode), AffectedResourceOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain, Route: r.RouteName,

@@ -84,7 +84,7 @@ func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
 		f.After = took
 	}
 	if c.Route != nil {
-		f.Rule = kubeObjectForRoute(c.Route)
+		f.Rule = RouteSource(c.Route)
 		f.Setting = userFacingNameOfTimeout(f.Rule, c.LimitSettingName)
 	}
 	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0

@@ -11,7 +11,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
 // A Log counts failures and writes rate-limited log lines about them, such as:
@@ -21,6 +23,12 @@ import (
 // Failures are grouped by cause, reason and destination. The methods may be
 // called from any goroutine.
 type Log struct {
+	// Recent holds the latest unsuccessful requests.
+	Recent tap.Recent
+	// Notifier is signaled when a filter fails open. It may be nil, and must be
+	// set before the first request.
+	Notifier problems.Notifier
+
 	eventLog      *eventlog.RateLimitedLog
 	countsByCause [failures.NumCauses]atomic.Uint64
 }
@@ -40,11 +48,13 @@ type FailureCount struct {
 func NewLog(events *eventlog.RateLimitedLog) *Log { return &Log{eventLog: events} }
 
 // Diagnose determines why the request in c failed, stores the result in
-// c.Record, and counts it. A nil Log stores the result but counts nothing.
+// c.TelemetryRecord, counts it, and keeps it among the recent requests. A nil
+// Log only stores the result.
 func (l *Log) Diagnose(c *FailedRequestInfo) {
 	c.TelemetryRecord.Failure = c.DiagnoseFailure()
 	if l != nil {
 		l.RecordFailure(c.TelemetryRecord, c.TelemetryRecord.Failure)
+		l.Recent.Add(c.TelemetryRecord)
 	}
 }
 
@@ -52,9 +62,9 @@ func (l *Log) Diagnose(c *FailedRequestInfo) {
 // rate limits. It does not retain r.
 func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	l.countsByCause[f.Cause].Add(1)
-	reason := eventlog.HashReason(f.Said) + uint64(max(f.Status, 0)) // never negative
+	reason := failures.HashReason(f.Said) + uint64(max(f.Status, 0)) // never negative
 	if f.Phase != "" {
-		reason += eventlog.HashReason(string(f.Phase))
+		reason += failures.HashReason(string(f.Phase))
 	}
 	if f.ReusedConnection {
 		reason++
@@ -87,12 +97,17 @@ func (l *Log) CountsByCause() (counts [failures.NumCauses]uint64) {
 // failures are merged into one extra group per type of failure, such as
 // no_endpoints.
 func (l *Log) FailureGroups() []FailureCount {
+	return groupsOf(l, func(e *LogEntry) *LogEntry { return e })
+}
+
+// groupsOf returns the groups in l whose events have the type E.
+func groupsOf[E eventlog.LoggableEvent](l *Log, entryOf func(E) *LogEntry) []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.eventLog.Summaries() {
-		if line, ok := seen.LatestSampleEvent.(*LogEntry); ok {
+		if e, ok := seen.LatestSampleEvent.(E); ok {
 			all = append(all, FailureCount{
-				LogEntry: *line, FailureGroupID: strconv.FormatUint(seen.Key.ReasonHash, 36), Count: seen.Count,
-				LastFailureAt: seen.LastEventAt,
+				LogEntry: *entryOf(e), FailureGroupID: strconv.FormatUint(seen.Key.ReasonHash, 36),
+				Count: seen.Count, LastFailureAt: seen.LastEventAt,
 			})
 		}
 	}

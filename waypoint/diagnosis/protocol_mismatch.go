@@ -32,6 +32,10 @@ func (c *FailedRequestInfo) diagnoseProtocolMismatch(f *failures.Failure) {
 		f.Protocol, f.Speaks = expected, c.DetailMessage
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
+	case m != nil && strings.HasSuffix(m.Details, ".too_many_headers"):
+		f.Setting = "max_headers_count"
+	case m != nil && strings.HasSuffix(m.Details, ".headers_too_large"):
+		f.Setting = "max_response_headers_kb"
 	case errors.Is(c.Err, h2.ErrNotHTTP2):
 		f.Cause, f.Protocol, f.Said = failures.WrongProtocol, expected, ""
 	case c.Host != nil && !HasClusterResponded(c.Host.Cluster()):

@@ -32,7 +32,7 @@ func istioConfigPath(m *corev3.Metadata) string {
 	return m.GetFilterMetadata()["istio"].GetFields()["config"].GetStringValue()
 }
 
-// kubeObjectForRoute returns the VirtualService or HTTPRoute from which istiod
+// RouteSource returns the VirtualService or HTTPRoute from which istiod
 // generated the route r.
 //
 // A VirtualService is named in the route's metadata. An HTTPRoute is not,
@@ -40,7 +40,7 @@ func istioConfigPath(m *corev3.Metadata) string {
 // instead parsed from the route name, "namespace.name.index". If the HTTPRoute
 // rule has its own name, the route name is just that name, and the result can
 // identify only the rule.
-func kubeObjectForRoute(r *route.Route) failures.Object {
+func RouteSource(r *route.Route) failures.Object {
 	o, ok := kubeObjectFromMetadata(r.Metadata)
 	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
 		return o
@@ -71,7 +71,7 @@ func (c *FailedRequestInfo) diagnoseNoRoute(f *failures.Failure) {
 		return
 	}
 	if r := host.FindRouteByPath(c.Request); r != nil {
-		f.Cause, f.Rule = failures.NoMatch, kubeObjectForRoute(r)
+		f.Cause, f.Rule = failures.NoMatch, RouteSource(r)
 		return
 	}
 	var from []failures.Object
@@ -81,7 +81,7 @@ func (c *FailedRequestInfo) diagnoseNoRoute(f *failures.Failure) {
 		if i > 0 && r.Name == "" && istioConfigPath(r.Metadata) == istioConfigPath(host.Routes[i-1].Metadata) {
 			continue
 		}
-		if o := kubeObjectForRoute(r); o.Name != "" && !slices.Contains(from, o) {
+		if o := RouteSource(r); o.Name != "" && !slices.Contains(from, o) {
 			from = append(from, o)
 		}
 	}

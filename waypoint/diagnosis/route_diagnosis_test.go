@@ -68,7 +68,8 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 	to := compileRoutes(t,
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]
 	for cluster, want := range map[string]string{
-		"UnknownService": "no_destination: HTTPRoute api.shop sends the request to a backend that does not exist",
+		"UnknownService": "no_destination: HTTPRoute api.shop sends the request to a Service or port that " +
+			"does not exist; istiod does not say which",
 		"inbound-vip|65535|http/zero-weight|internal.cluster.local": "configured_answer: HTTPRoute api.shop has no " +
 			"backend for the request",
 		"inbound-vip|80|http/v2|cart.shop.svc.cluster.local": "no_destination: HTTPRoute api.shop sends the " +

@@ -44,7 +44,7 @@ type EventGroupKey struct {
 	AffectedResourceOrClient string // cluster, filter chain or client identity
 	FilterChainName          string // the filter chain, which separates Services
 	Route                    string
-	ReasonHash               uint64 // from [HashReason]; 0 if unused
+	ReasonHash               uint64 // from failures.HashReason; 0 if unused
 }
 
 // A LoggableEvent is one occurrence, such as a failed or denied request, that
@@ -304,23 +304,4 @@ func (b *tokenBucket) take(now time.Time) bool {
 	}
 	b.usedTokens++
 	return true
-}
-
-// HashReason returns a hash of the given message that ignores digits and quoted
-// strings. Messages that differ only in times, addresses or client input
-// therefore have the same hash.
-func HashReason(sentence string) uint64 {
-	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
-	sum, quoted := uint64(offset), false
-	for i := range len(sentence) {
-		b := sentence[i]
-		switch {
-		case b == '"' && (i == 0 || sentence[i-1] != '\\'):
-			quoted = !quoted
-		case quoted, b >= '0' && b <= '9':
-		default:
-			sum = (sum ^ uint64(b)) * prime
-		}
-	}
-	return sum
 }

@@ -92,7 +92,7 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 		}
 		for _, kind := range []EventGroupKey{
 			{Cause: "endpoint_reset", AffectedResourceOrClient: "service1"},
-			{Cause: "no_endpoints", AffectedResourceOrClient: "service1", ReasonHash: HashReason("another")},
+			{Cause: "no_endpoints", AffectedResourceOrClient: "service1", ReasonHash: 1},
 		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
@@ -157,19 +157,4 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 			t.Errorf("%d are told: %s", all, text)
 		}
 	})
-}
-
-func TestHashReasonIgnoresVariableParts(t *testing.T) {
-	same := [][2]string{
-		{"gave up after 12s", "gave up after 7s"}, {`issuer "a"`, `issuer "b\"c"`},
-		{"10.1.2.3:80: no route", "10.1.2.44:8080: no route"},
-	}
-	for _, s := range same {
-		if HashReason(s[0]) != HashReason(s[1]) {
-			t.Errorf("%q", s)
-		}
-	}
-	if HashReason("Jwt is expired") == HashReason("Jwt issuer is not configured") {
-		t.Error("two reasons are one")
-	}
 }

@@ -36,7 +36,7 @@ func (l *cacheLineCountingAccessLogger) Log(r *telemetry.Record) {
 // a plain request does not touch. The limits equal the current measurements, so
 // lower them when you shrink the struct.
 func TestExchangeCacheFootprint(t *testing.T) {
-	const maxLines, maxBytes = 31, 3888
+	const maxLines, maxBytes = 31, 3896
 	l := &cacheLineCountingAccessLogger{}
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -84,6 +85,30 @@ func (e *exchange) diagnoseFailure() {
 	}
 	c.ExpiredTimeout, c.LimitSettingName = e.findExceededTimeoutOrLimit()
 	e.env.FailureLog.Diagnose(&c)
+}
+
+// recordRetriedAttempt diagnoses the failed attempt f, which is about to be
+// retried, and adds the result to the request's telemetry record.
+func (e *exchange) recordRetriedAttempt(f *upstreamAttemptFailure) {
+	// A retry without a slot replaces a stale connection, which is routine. A
+	// filter that failed open matters more than a retry.
+	if !e.retry.holdsRetrySlot || e.rec.Tolerated != nil && e.rec.Tolerated.FailedOpen {
+		return
+	}
+	r := e.rec
+	c := diagnosis.FailedRequestInfo{
+		Cause: f.cause, TelemetryRecord: &r, Err: f.err, Route: e.route, Cluster: e.cluster, Host: f.host,
+	}
+	switch f.requestEndReason {
+	case endReasonRetriableResponse:
+		c.Cause, r.ResponseCode = failures.EndpointError, e.resp.Status
+		if code, err := strconv.ParseUint(e.resp.Fields.Value(header.GRPCStatus), 10, 30); err == nil {
+			r.GRPCStatus = telemetry.GRPC(uint32(code))
+		}
+	case endReasonPerTryTimeout:
+		c.ExpiredTimeout, c.LimitSettingName = e.perTryTimeout, f.explanationForLog
+	}
+	e.rec.Tolerated = c.DiagnoseFailure()
 }
 
 // isAwaitingRequestBody reports whether the request ended while the proxy was

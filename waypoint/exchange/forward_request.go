@@ -236,6 +236,7 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			e.replyWithFailure(failed)
 			break
 		}
+		e.recordRetriedAttempt(failed)
 		if e.attemptIndex == 0 {
 			// The retry overwrites it.
 			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait

@@ -129,7 +129,7 @@ func (e *exchange) emitTelemetry() {
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
-	} else if diagnosis.IsStatusOriginAmbiguous(r.ResponseCode) && r.FromApplication() {
+	} else if diagnosis.IsApplicationError(r) {
 		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
 			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
 		})
@@ -140,6 +140,9 @@ func (e *exchange) emitTelemetry() {
 		if f := e.httpConnManager.Filters[i].Finisher; f != nil {
 			f.Finish(&e.x)
 		}
+	}
+	if r.Tolerated != nil || r.Denied() {
+		e.env.FailureLog.Finish(r)
 	}
 	for _, l := range e.httpConnManager.AccessLogs {
 		l.Log(r)

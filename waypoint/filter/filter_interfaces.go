@@ -170,6 +170,11 @@ type ConfigWarningReporter interface {
 	ConfigWarnings() []string
 }
 
+// SkippedPlugin is part of the warning for a plugin that does not run. Such a
+// warning is reported as a problem of its own kind, because the plugin may be a
+// guard.
+const SkippedPlugin = "; the failure policy is FAIL_OPEN, so "
+
 // ConfiguredFilterName is the name of a filter. A filter embeds it to get a
 // Name method.
 type ConfiguredFilterName string

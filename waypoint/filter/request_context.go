@@ -163,6 +163,13 @@ func (x *Exchange) SendLocalReply(r Reply) FilterChainAction {
 	return Stop
 }
 
+// RecordFailOpen reports that a filter has failed and lets the request continue
+// without its checks. The reason names the filter and its error. RecordFailOpen
+// must be called on the request's goroutine.
+func (x *Exchange) RecordFailOpen(cause failures.Cause, reason string) {
+	x.Record.Tolerated = &failures.Failure{Cause: cause, FailedOpen: true, Said: failures.Clean(reason)}
+}
+
 // HasReply reports whether a filter has called [Exchange.SendLocalReply]. It is
 // intended for package exchange.
 func (x *Exchange) HasReply() bool { return x.pendingReply.Status != 0 }

@@ -33,12 +33,14 @@ const (
 	// Invalid or unsupported; last good is used.
 	ConfigStale           Category = "config_behind"
 	ConfigPartlySupported Category = "config_not_exactly" // applied, but not exactly as specified
+	ExtensionSkipped      Category = "extension_skipped"  // a FAIL_OPEN plugin does not run
+	FailingOpen           Category = "failing_open"       // a filter fails, and requests continue
 )
 
 // AllKinds lists every [Kind].
 var AllKinds = []Category{
 	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
-	ConfigStale, ConfigPartlySupported,
+	ConfigStale, ConfigPartlySupported, ExtensionSkipped, FailingOpen,
 }
 
 var logMessagesByKind = map[Category]string{
@@ -50,6 +52,8 @@ var logMessagesByKind = map[Category]string{
 	ConfigFailsClosed:      "invalid or unsupported configuration; the affected requests fail closed",
 	ConfigStale:            "invalid or unsupported configuration; keeping the last valid version",
 	ConfigPartlySupported:  "some configuration is not fully supported",
+	ExtensionSkipped:       "an extension is not running, and requests skip it",
+	FailingOpen:            "a filter is failing open",
 }
 
 // A TrafficImpact describes how the affected traffic is served while a problem
@@ -195,7 +199,11 @@ func (l *Tracker) logChanges(all []Problem) {
 	for id := range l.loggedProblems {
 		if !last[id.kind] {
 			last[id.kind] = true // log each kind only once
-			l.log.Info("resolved: "+logMessagesByKind[id.kind], "problem", string(id.kind))
+			prefix := "resolved: "
+			if id.kind == FailingOpen {
+				prefix = "not seen recently: " // the requests may only have stopped
+			}
+			l.log.Info(prefix+logMessagesByKind[id.kind], "problem", string(id.kind))
 		}
 	}
 	l.loggedProblems = map[problemKey]bool{}

@@ -100,8 +100,19 @@ func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 	}
 	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
-		if !noted[n.Text] {
-			noted[n.Text] = true
+		switch reason, skipped := n.SkippedPlugin(); {
+		case noted[reason]:
+		case skipped:
+			noted[reason] = true
+			all = append(all, problems.Problem{
+				Kind:          problems.ExtensionSkipped,
+				Reason:        reason,
+				Hint:          "Fix the plugin. Until then, its checks and limits do not apply.",
+				AffectedScope: n.ResourceKindAndName,
+				TrafficImpact: problems.ServesAll,
+			})
+		default:
+			noted[reason] = true
 			inexact(n.Text, n.ResourceKindAndName)
 		}
 	}

@@ -129,6 +129,9 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 		}
 	}
 	s.notifyReporters(findReporters(chain), filter.SessionClosed)
+	if r.Denied() {
+		s.env.FailureLog.Finish(r)
+	}
 	if chain.TCP == nil {
 		return
 	}

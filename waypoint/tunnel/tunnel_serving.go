@@ -329,6 +329,10 @@ func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *comp
 				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause,
 				DetailMessage: d.Reason,
 			})
+		} else {
+			r := newConnTelemetryRecord(&c.connInfo, time.Now())
+			r.Authz, r.FilterChain = c.connInfo.LastAuthzDecision, chain.Name
+			s.FailureLog.Finish(r)
 		}
 		d.WaitCloseDelay(t)
 		t.Reset(message.ConnectError)

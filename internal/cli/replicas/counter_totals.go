@@ -25,12 +25,13 @@ type totalsAcrossReplicas struct {
 	failedRequestCounts       map[failureKey]diagnosis.FailureCount
 	descriptionByFailureCause map[failures.Cause]string
 	countsByCaller            map[metrics.CallerKey]metrics.CallerCounts
-	backend404And429Counts    map[failureKey]diagnosis.FailureCount
+	applicationErrors         map[failureKey]diagnosis.FailureCount
+	retried, failedOpen       map[failureKey]diagnosis.FailureCount
 }
 
 type routeTotals struct {
-	requests, errors, denied uint64
-	durationHistogram        map[uint64]uint64 // by bucket bound, which all replicas share
+	requests, errors, denied, retries uint64
+	durationHistogram                 map[uint64]uint64 // by bucket bound, which all replicas share
 }
 
 type failureKey struct {
@@ -49,7 +50,9 @@ func newCounterTotals() *totalsAcrossReplicas {
 		failedRequestCounts:       map[failureKey]diagnosis.FailureCount{},
 		descriptionByFailureCause: map[failures.Cause]string{},
 		countsByCaller:            map[metrics.CallerKey]metrics.CallerCounts{},
-		backend404And429Counts:    map[failureKey]diagnosis.FailureCount{},
+		applicationErrors:         map[failureKey]diagnosis.FailureCount{},
+		retried:                   map[failureKey]diagnosis.FailureCount{},
+		failedOpen:                map[failureKey]diagnosis.FailureCount{},
 	}
 }
 
@@ -81,7 +84,9 @@ func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopE
 		t.decisionCountByPolicy[p] += counterIncrease(decisions[p], n)
 	}
 	addFailures(t.failedRequestCounts, before.FailureCounts, now.FailureCounts)
-	addFailures(t.backend404And429Counts, before.ClientErrorsFromBackends, now.ClientErrorsFromBackends)
+	addFailures(t.applicationErrors, before.ClientErrorsFromBackends, now.ClientErrorsFromBackends)
+	addFailures(t.retried, before.Retried, now.Retried)
+	addFailures(t.failedOpen, before.FailedOpen, now.FailedOpen)
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
@@ -140,6 +145,7 @@ func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse)
 		total.requests += counterIncrease(old.Requests, r.Requests)
 		total.errors += counterIncrease(old.Errors, r.Errors)
 		total.denied += counterIncrease(old.Denied, r.Denied)
+		total.retries += counterIncrease(old.Retries, r.Retries)
 		buckets := map[uint64]uint64{}
 		for _, d := range old.Durations {
 			buckets[d.Micros] = d.Count
@@ -160,6 +166,7 @@ func (t *totalsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 	}
 	for key, total := range t.totalsByRoute {
 		r := metrics.RouteCounts{RouteKey: key, Requests: total.requests, Errors: total.errors, Denied: total.denied}
+		r.Retries = total.retries
 		for _, bound := range slices.Sorted(maps.Keys(total.durationHistogram)) {
 			r.Durations = append(r.Durations,
 				metrics.DurationCount{Micros: bound, Count: total.durationHistogram[bound]})
@@ -180,7 +187,9 @@ func (t *totalsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 	})
 	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastFailureAt.Compare(a.LastFailureAt) }
 	slices.SortFunc(out.FailureCounts, latestFirst)
-	out.ClientErrorsFromBackends = slices.SortedFunc(maps.Values(t.backend404And429Counts), latestFirst)
+	out.ClientErrorsFromBackends = slices.SortedFunc(maps.Values(t.applicationErrors), latestFirst)
+	out.Retried = slices.SortedFunc(maps.Values(t.retried), latestFirst)
+	out.FailedOpen = slices.SortedFunc(maps.Values(t.failedOpen), latestFirst)
 	out.CallerCounts = slices.SortedFunc(maps.Values(t.countsByCaller), func(a, b metrics.CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})

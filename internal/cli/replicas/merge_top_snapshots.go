@@ -30,8 +30,10 @@ func (s *WaypointPodTracker) MergedTopSnapshot(ctx context.Context) *admin.TopEn
 	for _, r := range s.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
+			t.Denials = append(t.Denials, r.lastTopSnapshot.Denials...)
 		}
 	}
+	t.Denials = admin.DenialExamples(t.Denials)
 	if t.ServerState == "" {
 		t.NotReadyReason = "no replica is available"
 	}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
 // IntervalStats holds a waypoint's traffic statistics for the interval between
@@ -23,6 +25,18 @@ type IntervalStats struct {
 	Routes          []RouteStats   `json:"routes"`
 	Policies        []PolicyStats  `json:"policies"`
 	Failures        []FailureStats `json:"failures"`
+	// Retried counts the requests that succeeded after a failed attempt,
+	// FailedOpen those that continued after a filter had failed, and
+	// ApplicationResponses the 401, 403, 404 and 429 responses of applications.
+	Retried              []FailureStats `json:"retried,omitempty"`
+	FailedOpen           []FailureStats `json:"failed_open,omitempty"`
+	ApplicationResponses []FailureStats `json:"application_responses,omitempty"`
+	// Denials has a recent example for each Service and reason.
+	Denials []*tap.Request `json:"denials,omitempty"`
+	// Problems lists the ongoing problems of the waypoint itself. NotReadyReason
+	// is empty if the waypoint is ready.
+	Problems       []problems.Problem `json:"problems,omitempty"`
+	NotReadyReason string             `json:"waiting,omitempty"`
 	// Replicas is set if the window merges the replicas of a waypoint.
 	Replicas *admin.ReplicaQuerySummary `json:"replicas,omitempty"`
 }
@@ -38,6 +52,10 @@ type RouteStats struct {
 	RequestsPerSecond float64 `json:"requests_per_second"`
 	DeniedPerSecond   float64 `json:"denied_per_second"`
 	ErrorRatio        float64 `json:"error_share"` // errors per request that was not denied
+	// Retries is the number of additional upstream attempts. AttemptErrorRatio
+	// is like ErrorRatio, but also counts each retried attempt as an error.
+	Retries           uint64  `json:"retries"`
+	AttemptErrorRatio float64 `json:"error_share_before_retries"`
 	// P50LatencyMillis and P99LatencyMillis are latency quantiles, in
 	// milliseconds, of the requests that were not denied. They overestimate by
 	// at most one eighth, and are -1 if there were no such requests.
@@ -73,6 +91,9 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 		Policies: []PolicyStats{},
 	}
 	w.Replicas = to.QueriedReplicas
+	w.Denials = to.Denials
+	w.Problems = to.OngoingProxyProblems
+	w.NotReadyReason = to.NotReadyReason
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.CountingSince.Equal(to.CountingSince) {
 		for i := range from.RouteCounts {
@@ -86,7 +107,7 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 		}
 		r := RouteStats{
 			RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors,
-			DeniedRequests: now.Denied - earlier.Denied,
+			DeniedRequests: now.Denied - earlier.Denied, Retries: now.Retries - earlier.Retries,
 		}
 		if r.Requests == 0 {
 			continue
@@ -94,6 +115,7 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 		r.RequestsPerSecond, r.DeniedPerSecond = w.perSecond(r.Requests), w.perSecond(r.DeniedRequests)
 		if passed := r.Requests - r.DeniedRequests; passed > 0 {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
+			r.AttemptErrorRatio = float64(r.Errors+r.Retries) / float64(passed+r.Retries)
 		}
 		durations := subtractHistograms(now.Durations, earlier.Durations)
 		r.P50LatencyMillis, r.P99LatencyMillis = latencyQuantileMillis(durations, 0.5),
@@ -102,31 +124,35 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 	}
 	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
 	w.computePolicyStats(from, to)
-	w.computeFailureStats(from, to)
+	w.Failures = w.failureStats(from.FailureCounts, to.FailureCounts)
+	w.Retried = w.failureStats(from.Retried, to.Retried)
+	w.FailedOpen = w.failureStats(from.FailedOpen, to.FailedOpen)
+	w.ApplicationResponses = w.failureStats(from.ClientErrorsFromBackends, to.ClientErrorsFromBackends)
 	return w
 }
 
-func (w *IntervalStats) computeFailureStats(from, to *admin.TopEndpointResponse) {
+func (w *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []FailureStats {
 	type kind struct{ cause, cluster, service, route, id string }
 	of := func(f *diagnosis.FailureCount) kind {
 		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.FailureGroupID}
 	}
 	before := map[kind]uint64{}
-	for i := range from.FailureCounts {
-		before[of(&from.FailureCounts[i])] += from.FailureCounts[i].Count
+	for i := range from {
+		before[of(&from[i])] += from[i].Count
 	}
-	w.Failures = []FailureStats{}
-	for i := range to.FailureCounts {
-		f := FailureStats{FailureCount: to.FailureCounts[i], FailuresInWindow: to.FailureCounts[i].Count}
+	all := []FailureStats{}
+	for i := range to {
+		f := FailureStats{FailureCount: to[i], FailuresInWindow: to[i].Count}
 		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
 			f.FailuresInWindow -= earlier
 		}
 		f.FailuresPerSecond = w.perSecond(f.FailuresInWindow)
-		w.Failures = append(w.Failures, f)
+		all = append(all, f)
 	}
-	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int {
+	slices.SortStableFunc(all, func(a, b FailureStats) int {
 		return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow)
 	})
+	return all
 }
 
 func (w *IntervalStats) computePolicyStats(from, to *admin.TopEndpointResponse) {

@@ -85,7 +85,8 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 	at := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	of := func(cause failures.Cause, cluster, reason string, n uint64) diagnosis.FailureCount {
 		return diagnosis.FailureCount{
-			LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Reason: reason}, Count: n,
+			LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Service: "a.shop", Reason: reason},
+			Count:    n, LastFailureAt: at,
 		}
 	}
 	from := &admin.TopEndpointResponse{
@@ -101,9 +102,9 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 	}
 	w := NewIntervalStats(from, to)
 	const want = `
-  FAILURES/S  SINCE START  CAUSE
-         5.0           52  no_endpoints: Service a.shop has no endpoint
-           0            7  no_route: no rule is for the request's path
+  FAILURES/S  SINCE START  LAST SEEN  SERVICE  CAUSE
+         5.0           52    10s ago   a.shop  no_endpoints: Service a.shop has no endpoint
+           0            7    10s ago   a.shop  no_route: no rule is for the request's path
 `
 	if got := w.Table(20); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%s", got)

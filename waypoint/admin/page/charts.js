@@ -66,6 +66,7 @@ function draw(image, {values, top, start, stepMillis}, changes, otherChanges) {
   /** @param {string[]} times */
   const marks = times => times.map(time => (Date.parse(time) - start) / stepMillis).filter(index => index >= 0)
     .map(index => `M${x(Math.min(index, values.length - 1))},0V${height}`).join('');
+  image.classList.toggle('zero', !values.some(Boolean));
   const paths = {area, line, change: marks(changes), 'other-change': marks(otherChanges)};
   for (const [name, d] of Object.entries(paths)) setAttributes(find(image, `.${name}`), {d});
 }

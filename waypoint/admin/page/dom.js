@@ -86,3 +86,18 @@ export function syncChildren(parent, items, keyOf, create, update) {
 
 /** Shows each distinct text as an item of a list. @param {Element} list @param {string[]} texts */
 export const syncList = (list, texts) => syncChildren(list, [...new Set(texts)], text => text, text => element('li', '', text));
+
+/**
+ * Copies text to the clipboard and says so at the end of parent. If the browser
+ * forbids that, it shows the text there instead.
+ * @param {HTMLElement} parent @param {string} text
+ */
+export async function copyText(parent, text) {
+  parent.querySelector('output')?.remove();
+  try {
+    await navigator.clipboard.writeText(text);
+    parent.append(element('output', '', ' Copied.'));
+  } catch {
+    parent.append(element('output', 'copy', text));
+  }
+}

@@ -18,8 +18,17 @@ export const formatPercent = fraction => fraction > 0 && fraction < 0.01 ? '<1%'
 export const formatDuration = micros =>
   micros < 1e4 ? `${(Math.max(micros, 100) / 1000).toFixed(1)} ms` : micros < 1e6 ? `${Math.round(micros / 1000)} ms` : `${(micros / 1e6).toFixed(1)} s`;
 
-/** @param {number|string} time */
-export const formatTime = time => new Date(time).toLocaleTimeString([], {hour12: false});
+/** Formats a time of day, with the date if it is long ago. @param {number|string} time */
+export function formatTime(time) {
+  const date = new Date(time), clock = date.toLocaleTimeString([], {hourCycle: 'h23'});
+  return Date.now() - date.getTime() < 12 * 36e5 ? clock : `${date.toLocaleDateString([], {month: 'short', day: 'numeric'})} ${clock}`;
+}
+
+/** Returns, for example, "3 min ago". @param {number} millis */
+export function formatAge(millis) {
+  const s = Math.max(Math.round(millis / 1000) || 0, 0);
+  return `${s < 60 ? `${s} s` : s < 3600 ? `${Math.floor(s / 60)} min` : s < 172800 ? `${Math.floor(s / 3600)} h` : `${Math.floor(s / 86400)} days`} ago`;
+}
 
 /** Returns, for example, "1 request" or "2 requests". @param {number} n @param {string} noun */
 export const plural = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;

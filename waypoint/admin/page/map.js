@@ -2,6 +2,7 @@
 // The map of callers and Services.
 import {button, byId, element, find, setAttributes, setText, svg, syncChildren, syncList} from './dom.js';
 import {formatRate, plural, shortHost, shortIdentity} from './format.js';
+import * as requests from './requests.js';
 import * as view from './view.js';
 
 /** @typedef {import('./model.js').Edge} Edge @typedef {import('./services.js').Service} Service */
@@ -21,10 +22,10 @@ function resultOf(edge) {
 const isSelected = edge =>
   ['', edge.caller].includes(view.get('map-caller')) && ['', edge.service].includes(view.get('map-service'));
 
-/** Selects a node or an edge, and shows its live requests. @param {string} caller @param {string} service */
+/** Selects a node or an edge. @param {string} caller @param {string} service */
 function select(caller, service) {
   if (caller === view.get('map-caller') && service === view.get('map-service')) caller = service = '';
-  view.set({'map-caller': caller, 'map-service': service, client: caller === 'unknown' ? '' : caller, service, path: '', status: '', cause: ''});
+  view.set({'map-caller': caller, 'map-service': service});
 }
 
 /**
@@ -102,11 +103,11 @@ export function render(all, seconds, details) {
   });
 
   byId('map').hidden = !edges.length;
-  byId('map-clear').hidden = !caller && !service;
+  byId('map-actions').hidden = !caller && !service;
   setText(byId('map-note'),
     !edges.length ? `No requests${caller || service ? ' for this selection' : ''} since this page was opened.`
       : edges.length < all.length ? `Showing ${edges.length} of ${plural(all.length, 'connection')}. Select a caller or a Service to see its neighbors.`
-        : 'Select a caller, a Service or a line to see its policy and live requests.');
+        : 'Select a caller, a Service or a line to see its policy and requests.');
   syncList(byId('map-details'), !caller && !service ? [] : [
     ...details?.host === service ? [`Policies of ${shortHost(service)}: ${details.policies?.join(', ') || 'none'}.`] : [],
     ...edges.filter(isSelected).map(e => describe(e, seconds)),
@@ -114,7 +115,8 @@ export function render(all, seconds, details) {
 }
 
 export function init() {
-  byId('map-clear').append(button('Clear the selection', () => select('', '')));
+  const showRequests = () => requests.show({live: '1', service: view.get('map-service'), client: view.get('map-caller').replace(/^unknown$/, '')});
+  byId('map-actions').append(button('Show live requests', showRequests), ' ', button('Clear the selection', () => select('', '')));
   byId('map-legend').append(...severity.toReversed().map(result =>
     element('li', '', svg('svg', {viewBox: '0 0 24 8'}, svg('g', {class: result}, svg('path', {class: 'edge', d: 'M0,4H24'}))), result)));
 }

@@ -4,7 +4,7 @@
 
 /**
  * The types of /top. All counts are totals.
- * @typedef {{requests: number, errors: number, denied: number}} Counts
+ * @typedef {{requests: number, errors: number, denied: number, retries?: number}} Counts
  * @typedef {Counts & {service: string, port: number, route: string, backend?: string,
  *   durations?: {us: number, count: number}[]|null}} Route
  * @typedef {Counts & {caller: string, service: string, policy?: string}} Caller
@@ -16,6 +16,7 @@
  *   control?: {connected: boolean, since: string, error?: string},
  *   replicas?: {covered: number, total: number, missing?: {pod: string, reason: string}[], error?: string},
  *   routes?: Route[]|null, callers?: Caller[]|null, policies?: Policy[]|null, failures?: Failure[]|null,
+ *   retried?: Failure[]|null, failed_open?: Failure[]|null, denials?: import('./request-row.js').Request[]|null,
  *   application_responses?: Failure[]|null, problems?: ProxyProblem[]|null, causes?: Record<string, string>|null}} Top
  */
 
@@ -32,10 +33,12 @@
 /** The traffic from one caller to one Service: the totals, and the part in the interval. @typedef {Caller & {recent: Counts}} Edge */
 
 /**
- * One cause of trouble, for all Services that it affects.
- * @typedef {{key: string, kind: 'proxy'|'failure'|'denial'|'application', active: boolean, title: string, hint: string,
+ * One cause of trouble, for all Services that it affects. One that is not active
+ * was last seen `age` milliseconds ago, which does not mean that it was fixed.
+ * @typedef {'proxy'|'failure'|'failed_open'|'retried'|'denial'|'application'} Kind
+ * @typedef {{key: string, kind: Kind, active: boolean, age: number, title: string, hint: string,
  *   rate: number, count: number, services: string[], details: string[], filter?: {status?: string, cause?: string},
- *   latest?: Failure, since?: string}} Problem
+ *   latest?: {last?: string, request?: string, source?: string}, since?: string}} Problem
  */
 
 /**
@@ -61,6 +64,7 @@ export function addSample(samples, top) {
 /** @param {Counts} now @param {Counts|undefined} before @returns {Counts} */
 const subtract = (now, before) => ({
   requests: now.requests - (before?.requests || 0), errors: now.errors - (before?.errors || 0), denied: now.denied - (before?.denied || 0),
+  retries: (now.retries || 0) - (before?.retries || 0),
 });
 
 /** @param {Interval} interval @returns {Map<string, Traffic>} by the host name that clients called */
@@ -77,6 +81,7 @@ export function trafficByService({now, before}) {
     total.requests += counts.requests;
     total.errors += counts.errors;
     total.denied += counts.denied;
+    total.retries = (total.retries || 0) + (counts.retries || 0);
     total.routes.push({...route, ...counts});
     const oldCounts = new Map((old?.durations || []).map(d => [d.us, d.count]));
     for (const d of route.durations || []) total.durations.set(d.us, (total.durations.get(d.us) || 0) + d.count - (oldCounts.get(d.us) || 0));
@@ -110,36 +115,57 @@ export function quantile(durations, fraction) {
   return undefined;
 }
 
-/** Returns the problems, with the active and the more severe ones first. @param {Interval} interval @param {Map<string, Traffic>} traffic */
-export function findProblems(interval, traffic) {
-  const severity = ['proxy', 'failure', 'denial', 'application'];
+/** Returns the problems, with the active and the more severe ones first. @param {Interval} interval */
+export function findProblems(interval) {
+  const {now} = interval, severity = ['proxy', 'failure', 'failed_open', 'retried', 'denial', 'application'];
   return [
-    ...proxyProblems(interval.now), ...groupFailures(interval, 'failures'), ...denials(interval, traffic),
-    ...groupFailures(interval, 'application_responses').filter(p => p.active),
+    ...proxyProblems(now), ...groupFailures(interval, 'failure', top => top.failures), ...denials(interval),
+    ...groupFailures(interval, 'failed_open', top => top.failed_open), ...groupFailures(interval, 'retried', top => top.retried),
+    ...groupFailures(interval, 'application', top => top.application_responses),
   ].sort((a, b) => Number(b.active) - Number(a.active) || severity.indexOf(a.kind) - severity.indexOf(b.kind) ||
     b.services.length - a.services.length || a.key.localeCompare(b.key));
 }
 
-/** Groups failures by cause, or application responses by status. @param {Interval} interval @param {'failures'|'application_responses'} field */
-function groupFailures({now, before, seconds}, field) {
-  const isFailure = field === 'failures';
+/** Returns the milliseconds since time, by the waypoint's clock. @param {Top} now @param {string|undefined} time */
+export const ageOf = (now, time) => time ? Date.parse(now.at) - Date.parse(time) : Infinity;
+
+/** Reports whether something at time is in the current interval. @param {Top} now @param {string|undefined} time */
+export const isCurrent = (now, time) => ageOf(now, time) < intervalMillis;
+
+/**
+ * Reports whether f still counts as active. A guard that fails open does so for
+ * as long as the waypoint reports it as a problem.
+ * @param {Top} now @param {Kind} kind @param {Failure} f
+ */
+export const isActive = (now, kind, f) => isCurrent(now, f.last) ||
+  kind === 'failed_open' && (now.problems || []).some(p => p.kind === 'failing_open' && p.affects === f.service);
+
+/** @type {Partial<Record<Kind, string>>} */
+const titlePrefixes = {failed_open: 'Failing open: ', retried: 'Hidden by retries: '};
+
+/**
+ * Groups failures by cause, or application responses by status.
+ * @param {Interval} interval @param {Kind} kind @param {(top: Top) => Failure[]|null|undefined} listOf
+ */
+function groupFailures({now, before, seconds}, kind, listOf) {
+  const byStatus = kind === 'application';
   /** @param {Failure} f */
   const keyOf = f => JSON.stringify([f.cause, f.cluster, f.service, f.route, f.id]);
-  const previous = new Map((before?.[field] || []).map(f => [keyOf(f), f.count]));
+  const previous = new Map((before && listOf(before) || []).map(f => [keyOf(f), f.count]));
   /** @type {Map<string, Failure[]>} */ const groups = new Map();
-  for (const f of now[field] || []) {
-    const key = isFailure ? f.cause : String(f.status);
+  for (const f of listOf(now) || []) {
+    const key = byStatus ? String(f.status) : f.cause;
     groups.set(key, [...groups.get(key) || [], f]);
   }
   return [...groups].map(/** @returns {Problem} */ ([key, all]) => {
-    const active = all.filter(f => Date.parse(now.at) - Date.parse(f.last || '') < intervalMillis);
+    const active = all.filter(f => isActive(now, kind, f));
     const shown = active.length ? active : all;
     const reasons = [...new Set(shown.map(f => f.reason))];
-    const summary = isFailure ? now.causes?.[key] || key : `applications responded with status ${key}`;
+    const summary = byStatus ? `applications responded with status ${key}` : now.causes?.[key] || key;
     return {
-      key, kind: isFailure ? 'failure' : 'application', active: active.length > 0,
-      title: reasons.length === 1 ? reasons[0] : summary, details: reasons.length === 1 ? [] : reasons,
-      hint: shown[0].look_at || 'Check the service.', latest: shown[0], filter: isFailure ? {cause: key} : {status: key},
+      key: `${kind} ${key}`, kind, active: active.length > 0, age: ageOf(now, shown[0].last),
+      title: (titlePrefixes[kind] || '') + (reasons.length === 1 ? reasons[0] : summary), details: reasons.length === 1 ? [] : reasons,
+      hint: shown[0].look_at || 'Check the service.', latest: shown[0], filter: byStatus ? {status: key} : {cause: key},
       rate: before ? all.reduce((sum, f) => sum + Math.max(f.count - (previous.get(keyOf(f)) || 0), 0), 0) / seconds : 0,
       count: all.reduce((sum, f) => sum + f.count, 0),
       services: [...new Set(shown.map(f => f.service || '').filter(Boolean))].sort(),
@@ -147,31 +173,48 @@ function groupFailures({now, before, seconds}, field) {
   });
 }
 
-/** Returns the waypoint's own problems. Those of the configuration have their own section. @param {Top} now @returns {Problem[]} */
-const proxyProblems = now => (now.problems || []).filter(p => !p.kind.startsWith('config_')).map(p => ({
-  key: `${p.kind} ${p.reason} ${p.affects || ''}`, kind: 'proxy', active: true, title: p.reason, since: p.since,
-  hint: p.look_at || "Check the waypoint's log.", rate: 0, count: 0, services: [],
-  details: /** @type {string[]} */ ([p.affects, p.error].filter(Boolean)),
-}));
+/**
+ * Returns the waypoint's own problems, with one entry for each reason. Ignored
+ * settings are shown with the configuration, and filters that fail open with
+ * their requests.
+ * @param {Top} now
+ */
+function proxyProblems(now) {
+  /** @type {Map<string, Problem>} */ const problems = new Map();
+  for (const p of now.problems || []) {
+    if (p.kind === 'config_not_exactly' || p.kind === 'failing_open') continue;
+    const key = `${p.kind} ${p.reason}`, host = p.affects?.match(/\|([^|\s]+)$/)?.[1];
+    const prefix = {config_refused: 'Failing closed: ', config_behind: 'Update rejected: ', extension_skipped: 'Not running: '}[p.kind];
+    /** @type {Problem} */
+    const problem = problems.get(key) || {
+      key, kind: 'proxy', active: true, age: 0, title: (prefix || '') + p.reason, since: p.since,
+      hint: p.look_at || "Check the waypoint's log.", rate: 0, count: 0, services: [], details: [],
+    };
+    problems.set(key, problem);
+    // A skipped extension names only one of its Services.
+    if (host && p.kind !== 'extension_skipped' && !problem.services.includes(host)) problem.services.push(host);
+    if (p.affects && !host) problem.details.push(p.affects);
+    if (p.error) problem.details.push(p.error);
+  }
+  return [...problems.values()];
+}
 
 /** @param {string} policy */
 const describeDenial = policy =>
   !policy || policy === 'none' ? 'Requests are denied because no ALLOW policy matches' : `Policy ${policy} is denying requests`;
 
-/**
- * Returns all denials as one problem, because they are often intended.
- * @param {Interval} interval @param {Map<string, Traffic>} traffic @returns {Problem[]}
- */
-function denials(interval, traffic) {
-  const all = policyRates(interval).filter(p => p.result === 'denied' && p.enforcement !== 'dry_run').sort((a, b) => b.rate - a.rate);
+/** Returns all denials as one problem, because they are often intended. @param {Interval} interval @returns {Problem[]} */
+function denials(interval) {
+  const {now} = interval, all = policyRates(interval).filter(p => p.result === 'denied' && p.enforcement !== 'dry_run' && p.decisions > 0);
   if (!all.length) return [];
-  const active = all.filter(p => p.rate > 0);
-  const titles = [...new Set((active.length ? active : all).map(p => describeDenial(p.policy)))];
+  const examples = now.denials || [], current = examples.filter(r => isCurrent(now, r.at)), shown = current.length ? current : examples;
+  const reasons = [...new Set(shown.length ? shown.map(r => r.reason || '') : all.map(p => describeDenial(p.policy)))];
+  const rate = all.reduce((sum, p) => sum + p.rate, 0), [latest] = examples;
   return [{
-    key: 'denied', kind: 'denial', active: active.length > 0, filter: {status: 'denied'},
-    title: titles.length === 1 ? titles[0] : `${titles.length} policies are denying requests`, details: titles.length === 1 ? [] : titles,
-    hint: 'Show the denied requests to see which condition each one failed, and compare them with the policies.',
-    rate: all.reduce((sum, p) => sum + p.rate, 0), count: all.reduce((sum, p) => sum + p.decisions, 0),
-    services: [...traffic].filter(([, t]) => t.denied > 0).map(([host]) => host).sort(),
+    key: 'denied', kind: 'denial', active: rate > 0 || current.length > 0, age: ageOf(now, latest?.at), filter: {status: 'denied'},
+    title: reasons.length === 1 ? `Denied: ${reasons[0]}` : `Requests are denied for ${reasons.length} reasons`,
+    details: reasons.length === 1 ? [] : reasons, hint: 'If a denial is not intended, compare the request with the rule that it names.',
+    latest: latest && {last: latest.at, request: latest.method && `${latest.method} ${latest.path}`, source: latest.client},
+    rate, count: all.reduce((sum, p) => sum + p.decisions, 0), services: [...new Set(shown.map(r => r.service || ''))].sort(),
   }];
 }

@@ -1,12 +1,14 @@
 // @ts-check
 // The headline and the list of problems.
-import {button, byId, element, find, setAttributes, setText, syncChildren, syncList} from './dom.js';
-import {formatRate, formatTime, plural, shortHost, shortIdentity} from './format.js';
+import {button, byId, copyText, element, find, setAttributes, setText, syncChildren, syncList} from './dom.js';
+import {formatAge, formatRate, formatTime, plural, shortHost, shortIdentity} from './format.js';
 import * as requests from './requests.js';
+import * as view from './view.js';
 
 /** @typedef {import('./model.js').Problem} Problem @typedef {import('./model.js').Top} Top @typedef {import('./model.js').Traffic} Traffic */
 
-const maxProblems = 20, maxServicesPerProblem = 60;
+/** Causes that are not active get only a few rows, so that they do not push the Services off the screen. */
+const maxProblems = 20, maxEarlierProblems = 3, maxServicesPerProblem = 60;
 
 /** The latest state of each problem's element, for its buttons. @type {WeakMap<Element, Problem>} */
 const shownProblems = new WeakMap();
@@ -23,12 +25,21 @@ function headline(top, problems, serviceCount, traffic) {
     const subject = n ? `${n} of ${plural(Math.max(serviceCount, n), 'service')} ${n === 1 ? 'is' : 'are'}` : 'Requests are';
     return {text: `${subject} failing${failures.length ? ` (${plural(failures.length, 'cause')})` : ''}`, className: 'bad'};
   }
+  if (active('failed_open').length) return {text: 'Requests are skipping a filter that fails', className: 'bad'};
   if (own.length) {
     return {text: `No services are failing, but the waypoint has ${own.length === 1 ? 'a problem' : `${own.length} problems`}`, className: 'bad'};
   }
-  if (active('denial').length) return {text: 'No failures; some requests are denied by policy', className: ''};
-  if (active('application').length) return {text: 'No failures; some applications respond with 404 or 429', className: ''};
-  return {text: [...traffic.values()].some(t => t.requests) ? 'No requests are failing' : 'No failures; no traffic at the moment', className: ''};
+  if (active('retried').length) return {text: 'Requests succeed only after retries', className: 'warn'};
+  const ages = problems.filter(p => p.kind === 'failure' || p.kind === 'failed_open').map(p => p.age);
+  const hasTraffic = [...traffic.values()].some(t => t.requests);
+  if (ages.length) {
+    return {text: `${hasTraffic ? 'No requests are failing now' : 'No traffic at the moment'}; the last failure was ${formatAge(Math.min(...ages))}`, className: ''};
+  }
+  if (problems.some(p => p.kind === 'denial')) {
+    return {text: `No failures; some requests ${active('denial').length ? 'are' : 'were'} denied by policy`, className: ''};
+  }
+  if (active('application').length) return {text: 'No failures; some applications reject requests', className: ''};
+  return {text: hasTraffic ? 'No requests are failing' : 'No failures; no traffic at the moment', className: ''};
 }
 
 /** @param {Problem} problem */
@@ -39,26 +50,17 @@ function describeOccurrence({latest, count, since}) {
   return `${total} Most recent at ${formatTime(latest.last || '')}: ${latest.request || 'TCP'} from ${shortIdentity(latest.source || 'an unknown client')}.`;
 }
 
-/** Copies a summary to the clipboard. If the browser forbids that, it shows the text instead. @param {HTMLElement} actions @param {Problem} p */
-async function copySummary(actions, p) {
-  const text = [
-    `waypoint ${byId('name').textContent}: ${p.title}`, p.hint,
-    p.services.length ? `Services: ${p.services.map(shortHost).join(', ')}` : '', describeOccurrence(p),
-  ].filter(Boolean).join('\n');
-  actions.querySelector('output')?.remove();
-  try {
-    await navigator.clipboard.writeText(text);
-    actions.append(element('output', '', ' Copied.'));
-  } catch {
-    actions.append(element('output', 'copy', text));
-  }
-}
+/** @param {Problem} p */
+const summaryOf = p => [
+  `waypoint ${byId('name').textContent}: ${p.title}`, ...p.details, p.hint,
+  p.services.length ? `Services: ${p.services.map(shortHost).join(', ')}` : '', describeOccurrence(p),
+].filter(Boolean).join('\n');
 
 /** @param {Problem} problem */
 function createProblem(problem) {
   const actions = element('p', '');
   const details = element('details', '',
-    element('summary', '', element('b', 'n'), element('span', 'title'), element('span', 'scope')),
+    element('summary', '', element('b', 'badge'), element('span', 'title'), element('span', 'scope')),
     element('div', 'body', element('p', 'advice'), element('ul', 'reasons'), element('ul', 'names'), element('p', 'occurrence'), actions));
   const current = () => shownProblems.get(details) || problem;
   if (problem.filter) {
@@ -67,15 +69,17 @@ function createProblem(problem) {
       requests.show({service: services.length === 1 ? services[0] : '', ...filter});
     }), ' ');
   }
-  actions.append(button('Copy summary', () => void copySummary(actions, current())));
+  actions.append(button('Copy summary', () => void copyText(actions, summaryOf(current()))));
   return details;
 }
 
 /** @param {HTMLElement} details @param {Problem} p */
 function updateProblem(details, p) {
   shownProblems.set(details, p);
-  setAttributes(details, {class: p.active ? p.kind : 'resolved'});
-  setText(find(details, 'summary b'), !p.active ? 'resolved' : p.rate ? `${formatRate(p.rate)}/s` : 'active');
+  const tone = !p.active || p.kind === 'application' ? 'idle' : p.kind === 'denial' || p.kind === 'retried' ? 'warn' : 'bad';
+  setAttributes(details, {class: tone});
+  const state = p.rate ? `${formatRate(p.rate)}/s` : p.since ? 'ongoing' : isFinite(p.age) ? `seen ${formatAge(p.age)}` : 'seen earlier';
+  setText(find(details, 'summary b'), state, `badge ${tone}`);
   setText(find(details, '.title'), p.title);
   setText(find(details, '.scope'), p.services.length === 1 ? shortHost(p.services[0]) : p.services.length ? plural(p.services.length, 'service') : '');
   setText(find(details, '.advice'), p.hint);
@@ -89,5 +93,10 @@ function updateProblem(details, p) {
 export function render(top, problems, serviceCount, traffic) {
   const {text, className} = headline(top, problems, serviceCount, traffic);
   setText(byId('verdict'), text, className);
-  syncChildren(byId('problems'), problems.slice(0, maxProblems), p => p.key, createProblem, updateProblem);
+  const earlier = problems.filter(p => !p.active).sort((a, b) => a.age - b.age), expanded = view.get('earlier') !== '';
+  const shown = [...problems.filter(p => p.active).slice(0, maxProblems), ...earlier.slice(0, expanded ? undefined : maxEarlierProblems)];
+  syncChildren(byId('problems'), shown, p => p.key, createProblem, updateProblem);
+  const label = expanded ? 'Show fewer earlier causes' : `Show ${plural(earlier.length - maxEarlierProblems, 'more earlier cause')}`;
+  syncChildren(byId('more-problems'), earlier.length > maxEarlierProblems ? [label] : [], () => 'toggle',
+    () => button('', () => view.set({earlier: view.get('earlier') ? '' : '1'}), 'link'), (toggle, text) => setText(toggle, text));
 }

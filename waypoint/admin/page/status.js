@@ -8,12 +8,13 @@ import * as view from './view.js';
 /**
  * The parts of /census and /certs that the page uses.
  * @typedef {{resource: string, reason: string}} ConfigPart
- * @typedef {{refusals?: ConfigPart[], behind?: ConfigPart[], fields?: {class: string, path: string, why: string, resource: string}[]}} Census
+ * @typedef {{refusals?: ConfigPart[], behind?: ConfigPart[], fields?: {class: string, path: string, why: string, resource: string}[],
+ *   notes?: {resource: string, text: string}[], settings?: {setting: string, value: string, why: string}[]}} Census
  * @typedef {{expiration_time: string, subject_alt_names?: {uri?: string, dns?: string}[]}} Certificate
  * @typedef {{certificates?: {cert_chain?: Certificate[]}[]}} Certs
  */
 
-/** An item of the header. The sign conveys the state without relying on color. @typedef {{id: string, sign: '✓'|'✕'|'!', text: string, title?: string}} Fact */
+/** An item of the header. The sign conveys the state without relying on color. @typedef {{id: string, sign: '✓'|'✕'|'!'|'?', text: string, title?: string}} Fact */
 
 const maxConfigParts = 60;
 
@@ -27,12 +28,33 @@ function certificateFact(certificates) {
   return {id, sign: '✓', text: `certificate expires in ${Math.floor(hours)} h`};
 }
 
-/** @param {Census} census @returns {Fact} */
-function configFact({refusals, behind}) {
-  const id = 'configuration';
-  if (refusals?.length) return {id, sign: '✕', text: `${plural(refusals.length, 'configuration part')} failing closed`};
-  if (behind?.length) return {id, sign: '!', text: `${plural(behind.length, 'configuration update')} rejected`};
-  return {id, sign: '✓', text: id};
+/** A part of the configuration that is not applied as written. @typedef {{label: string, tone: string, text: string, resource: string}} Part */
+
+/** Returns the parts, the worst first. @param {Census} census @param {import('./model.js').Top} top @returns {Part[]} */
+function configParts(census, top) {
+  const skipped = (top.problems || []).filter(p => p.kind === 'extension_skipped');
+  const notes = (census.notes || []).filter(n => !skipped.some(p => n.text.endsWith(p.reason)));
+  return [
+    ...(census.refusals || []).map(r => ({label: 'fails closed', tone: 'bad', text: r.reason, resource: r.resource})),
+    ...skipped.map(p => ({label: 'skipped', tone: 'bad', text: p.reason, resource: p.affects || ''})),
+    ...(top.problems || []).filter(p => p.kind === 'failing_open')
+      .map(p => ({label: 'fails open', tone: 'bad', text: p.error || p.reason, resource: p.affects || ''})),
+    ...(census.behind || []).map(b => ({label: 'update rejected', tone: 'warn', text: `${b.reason}. The last valid version is in use.`, resource: b.resource})),
+    ...(census.fields || []).filter(f => f.class === 'reported').map(f => ({label: 'ignored', tone: 'warn', text: `${f.path}: ${f.why}`, resource: f.resource})),
+    // One note can apply to every Service.
+    ...[...new Map(notes.map(n => [n.text, n])).values()].map(n => ({label: 'note', tone: 'warn', text: n.text, resource: n.resource})),
+  ];
+}
+
+/** @param {Part[]} parts @param {boolean} known whether the report was loaded @returns {Fact} */
+function configFact(parts, known) {
+  const id = 'configuration', [worst] = parts, n = parts.filter(p => p.label === worst.label).length;
+  if (!worst) return known ? {id, sign: '✓', text: id} : {id, sign: '?', text: 'configuration unknown'};
+  const text = {
+    'fails closed': `${plural(n, 'configuration part')} failing closed`, skipped: `${plural(n, 'extension')} skipped`,
+    'fails open': 'filter failing open', 'update rejected': `${plural(n, 'configuration update')} rejected`,
+  }[worst.label];
+  return {id, sign: worst.tone === 'bad' ? '✕' : '!', text: text || plural(parts.length, 'configuration warning')};
 }
 
 /** @param {import('./model.js').Top} top @returns {Fact[]} */
@@ -55,36 +77,54 @@ function proxyFacts({state, waiting, replicas, control}) {
 function renderPolicies(interval) {
   const policies = policyRates(interval);
   view.sortRows(policies, byId('policy-table'), 'policy-sort', 'name',
-    {name: p => p.policy, decision: p => p.result, rate: p => p.rate, total: p => p.decisions});
+    {name: p => p.policy, action: p => p.action, decision: p => p.result, rate: p => p.rate, total: p => p.decisions});
   syncChildren(byId('policies'), policies, policyKey,
     p => element('tr', '', element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
-      element('td', p.result === 'denied' ? 'warn' : '', p.result + (p.enforcement === 'dry_run' ? ' (dry run)' : '')),
+      element('td', 'wide', p.action),
+      element('td', '', element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result), p.enforcement === 'dry_run' ? ' (dry run)' : ''),
       element('td', 'n'), element('td', 'n')),
     (row, p) => {
-      setText(row.children[2], formatRate(p.rate));
-      setText(row.children[3], String(p.decisions));
+      setText(row.children[3], formatRate(p.rate));
+      setText(row.children[4], String(p.decisions));
     });
+  setText(byId('policies-note'), policies.length ? 'Totals are since startup. A request that DENY and ALLOW policies both check counts twice.'
+    : 'No AuthorizationPolicy applies. Any client that can reach the waypoint is allowed.');
 }
 
-/** @param {import('./model.js').Interval} interval @param {Census} census @param {Certs} certs */
+/** @param {Fact[]} facts */
+function renderFacts(facts) {
+  syncChildren(byId('facts'), facts, f => f.id, () => element('li', ''), (item, f) => {
+    setText(item, `${f.sign} ${f.text}`, `badge ${{'✓': 'good', '!': 'warn', '✕': 'bad', '?': 'idle'}[f.sign]}`);
+    item.title = f.title || '';
+  });
+}
+
+/** Withdraws every claim about the waypoint's health. */
+export function renderUnreachable() {
+  renderFacts([{id: 'state', sign: '✕', text: 'unreachable'}]);
+  setText(byId('config-summary'), 'The current configuration is unknown, because the waypoint is unreachable.');
+}
+
+/**
+ * census and certs are undefined if they could not be loaded.
+ * @param {import('./model.js').Interval} interval @param {Census|undefined} census @param {Certs|undefined} certs
+ */
 export function render(interval, census, certs) {
-  const certificates = (certs.certificates || []).flatMap(c => (c.cert_chain || []).slice(0, 1));
-  syncChildren(byId('facts'), [...proxyFacts(interval.now), certificateFact(certificates), configFact(census)], f => f.id,
-    () => element('li', ''), (item, f) => {
-      setText(item, `${f.sign} ${f.text}`, {'✓': 'good', '!': 'warn', '✕': 'bad'}[f.sign]);
-      item.title = f.title || '';
-    });
+  const certificates = (certs?.certificates || []).flatMap(c => (c.cert_chain || []).slice(0, 1)), parts = configParts(census || {}, interval.now);
+  renderFacts([
+    ...proxyFacts(interval.now), certs ? certificateFact(certificates) : {id: 'certificate', sign: '?', text: 'certificate unknown'},
+    configFact(parts, Boolean(census)),
+  ]);
   renderPolicies(interval);
 
-  const parts = [
-    ...(census.refusals || []).map(r => `✕ ${r.resource} fails closed: ${r.reason}`),
-    ...(census.behind || []).map(b => `! ${b.resource} still uses its last valid version. The latest update was rejected: ${b.reason}`),
-    ...(census.fields || []).filter(f => f.class === 'reported').map(f => `! ${f.path} is ignored: ${f.why} (${f.resource})`),
-  ];
-  setText(byId('config-summary'), parts.length ? 'Some configuration is invalid or unsupported:' : 'All configuration is supported.');
-  syncList(byId('parts'), parts.slice(0, maxConfigParts));
+  setText(byId('config-summary'), parts.length > maxConfigParts ? `${parts.length} parts are not applied as written. The full report lists them all.`
+    : parts.length ? 'Some configuration is not applied as written:' : census ? 'All configuration is supported.' : 'The report could not be loaded.');
+  syncChildren(byId('parts'), parts.slice(0, maxConfigParts), p => JSON.stringify(p),
+    p => element('li', '', element('span', `badge ${p.tone}`, p.label), p.text, element('div', 'hint', p.resource)));
+  syncList(byId('settings'), (census?.settings || []).map(s => `${s.setting}${s.value ? `=${s.value}` : ''}: ${s.why}`));
+  byId('settings-section').hidden = !census?.settings?.length;
   syncList(byId('certificates'), certificates.map(c => {
     const name = c.subject_alt_names?.[0];
-    return `Certificate ${name?.uri || name?.dns || ''} expires ${new Date(c.expiration_time).toLocaleString()}.`;
+    return `${name?.uri || name?.dns || 'A certificate'} expires ${new Date(c.expiration_time).toLocaleString()}.`;
   }));
 }

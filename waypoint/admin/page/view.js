@@ -4,12 +4,29 @@
 import {button, setAttributes} from './dom.js';
 
 /**
- * @typedef {'search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
+ * @typedef {'tab'|'live'|'earlier'|'search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
  * @typedef {Partial<Record<Setting, string>>} Settings
  */
 
 /** @param {Setting} name */
 export const get = name => new URLSearchParams(location.hash.slice(1)).get(name) || '';
+
+/** Returns the name of the selected tab. */
+export const tab = () => ['requests', 'policies', 'configuration'].includes(get('tab')) ? get('tab') : 'overview';
+
+/** @type {string|undefined} */ let shownTab;
+
+/** Shows the selected tab, and makes the links to the tabs keep the other settings. */
+export function applyTab() {
+  for (const link of document.querySelectorAll('nav a')) {
+    const name = link.getAttribute('data-tab') || '', settings = new URLSearchParams(location.hash.slice(1));
+    settings.set('tab', name);
+    setAttributes(link, {href: `#${settings}`, 'aria-current': name === tab() ? 'page' : 'false'});
+  }
+  for (const panel of document.querySelectorAll('[data-panel]')) panel.toggleAttribute('hidden', panel.getAttribute('data-panel') !== tab());
+  if (shownTab && shownTab !== tab()) scrollTo(0, 0);
+  shownTab = tab();
+}
 
 /**
  * Changes settings and notifies the page. An empty value removes a setting.

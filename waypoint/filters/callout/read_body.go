@@ -46,7 +46,9 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
 		"(per_connection_buffer_limit_bytes or the buffer filter)"
 	if !response {
-		return PayloadTooLargeReply(fmt.Sprintf(format, reader, "request", limit))
+		r := PayloadTooLargeReply(fmt.Sprintf(format, reader, "request", limit))
+		r.Cause = failures.FilterFailed // the request itself is valid
+		return r
 	}
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: "Internal Server Error",

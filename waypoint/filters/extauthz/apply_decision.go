@@ -162,6 +162,7 @@ func (f *httpFilter) applyResult(
 			x.Request.Fields.Append("x-envoy-auth-failure-mode-allowed", "true")
 		}
 		f.recordDecision(x, true, "the authorization service failed, and failure_mode_allow is set: "+a.errorReason)
+		x.RecordFailOpen(failures.AuthorizationService, "the authorization service failed: "+a.errorReason)
 		return filter.Continue
 	}
 	if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {

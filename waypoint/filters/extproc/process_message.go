@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
@@ -82,6 +83,10 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 	if err != nil {
 		if r := c.replyForError(err, bodyLost); r != nil {
 			return c.exchange.SendLocalReply(*r)
+		}
+		if c.failedOpen.Load() {
+			c.exchange.RecordFailOpen(failures.FilterFailed,
+				"the external processor "+c.clusterName()+" failed: "+err.Error())
 		}
 	}
 	return filter.Continue

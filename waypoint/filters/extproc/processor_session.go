@@ -57,6 +57,8 @@ type processorSession struct {
 	metadataContext             [2]*corev3.Metadata
 	attributesToSendByDirection [2]map[string]*structpb.Struct
 
+	failedOpen atomic.Bool // the request continues without the processor
+
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
 	// firstMessageKeptForRetry is the first request of the stream. It is kept
@@ -524,6 +526,7 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 	}
 	if open {
 		c.parentFilter.incCounter("failure_mode_allowed")
+		c.failedOpen.Store(true)
 		return nil
 	}
 	c.parentFilter.incCounter("immediate_responses_sent")

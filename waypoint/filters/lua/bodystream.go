@@ -75,7 +75,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSizeOrZero()
 	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
-		if reply := c.luaFilter.handleError(s.err); reply != nil {
+		if reply := c.handleError(s.err); reply != nil {
 			return nil, reply
 		}
 	}

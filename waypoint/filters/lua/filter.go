@@ -27,11 +27,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
@@ -163,6 +165,10 @@ func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *struc
 	case r.disabled:
 		return nil, nil
 	case r.scriptName != "":
+		if f.namedScripts[r.scriptName] == nil {
+			x.RecordFailOpen(failures.FilterFailed,
+				fmt.Sprintf("the route names the Lua script %q, which filter %s lacks", r.scriptName, f.Name()))
+		}
 		return f.namedScripts[r.scriptName], cmp.Or(r.filterContext, f.filterContext)
 	default:
 		return cmp.Or(r.script, f.defaultScript), cmp.Or(r.filterContext, f.filterContext)
@@ -190,6 +196,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
 func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPendingMetadata(x) }
+
+// displayName returns the filter's name without the parts that istiod adds to
+// the name of a TrafficExtension.
+func (f *httpFilter) displayName() string {
+	name, _, _ := strings.Cut(f.Name()[strings.LastIndexByte(f.Name(), '/')+1:], "~")
+	return name
+}
 
 // warn logs a warning. It logs at most one line per second, because a script
 // runs for every request.

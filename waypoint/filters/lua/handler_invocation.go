@@ -137,7 +137,7 @@ const scriptBytesExemptFromLimit = 4 << 10
 func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.FilterChainAction {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
-		if reply := c.luaFilter.handleError(err); reply != nil {
+		if reply := c.handleError(err); reply != nil {
 			return c.exchange.SendLocalReply(*reply)
 		}
 	}
@@ -182,12 +182,20 @@ func (c *scriptInvocation) chargeMemory(t *vm.Thread, n int) {
 
 // handleError counts and logs a script's error. It returns a local reply if the
 // request must fail, and nil if the request continues.
-func (f *httpFilter) handleError(err error) *filter.Reply {
+func (c *scriptInvocation) handleError(err error) *filter.Reply {
+	f := c.luaFilter
 	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.IsUnsupportedFeature) {
 		return new(f.failureReply(err))
 	}
 	f.errors.Inc()
 	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
+	reason := fmt.Sprintf("the Lua script %s failed: %.300s", f.displayName(), err)
+	record := func(x *filter.Exchange) { x.RecordFailOpen(failures.FilterFailed, reason) }
+	if p := c.deferredMetadataWrites; p != nil {
+		p.add(requestStateKey{isScriptError: true}, record)
+	} else {
+		record(c.exchange)
+	}
 	return nil
 }
 

@@ -66,6 +66,7 @@ func (c *scriptInvocation) detachFromRequest() {
 // filter state.
 type requestStateKey struct {
 	isFilterStateKey bool
+	isScriptError    bool // the change reports an error, and sets no entry
 	namespace, key   string
 }
 
@@ -97,10 +98,15 @@ func (c *scriptInvocation) setMetadataOrFilterState(
 	c.bytesUsedPerMetadataEntry[key] = size
 	apply(c.exchange)
 	if p := c.deferredMetadataWrites; p != nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.changes[key] = apply
+		p.add(key, apply)
 	}
+}
+
+// add queues a change, replacing any earlier one for key.
+func (p *deferredMetadataWrites) add(key requestStateKey, apply func(*filter.Exchange)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.changes[key] = apply
 }
 
 // applyPendingMetadata updates x with the metadata and filter state that the

@@ -192,6 +192,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 				Cause:        failures.RateLimitService, Reason: err.Error()})
 		}
 		f.incCounter("failure_mode_allowed", q.upstreamCluster)
+		x.RecordFailOpen(failures.RateLimitService, "the rate limit service failed: "+err.Error())
 		return filter.Continue
 	}
 	x.Metadata.Merge(f.metadataNamespace, a.GetDynamicMetadata())

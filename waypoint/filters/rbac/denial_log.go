@@ -10,7 +10,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
 // A DenialLogger explains authorization decisions and writes denials to the
@@ -67,7 +69,23 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttribute
 	d.mu.Lock()
 	d.cpuLimiterForExplanations.refund(clauses - w.Spent)
 	d.mu.Unlock()
-	return reasontext.Explain(w)
+	reason := reasontext.Explain(w)
+	if !w.Decision.Allowed && strings.Contains(reason, "JWT ") && q.hasUnverifiedToken() {
+		reason += "; the request has a bearer token that was not verified: either no RequestAuthentication " +
+			"applies to this Service, or it reads tokens from another header"
+	}
+	return reason
+}
+
+// hasUnverifiedToken reports whether the request carries a token in one of the
+// default locations although it has no verified claims.
+func (q *requestAttributes) hasUnverifiedToken() bool {
+	if q.exchange == nil || q.exchange.Metadata.Get("envoy.filters.http.jwt_authn", "payload") != nil {
+		return false
+	}
+	value, _ := q.exchange.Request.Get("authorization")
+	_, _, inQuery := q.exchange.Request.QueryParam("access_token", message.PercentDecode)
+	return inQuery || strings.HasPrefix(value, "Bearer ")
 }
 
 // A denialEvent is the log entry for one denial. Its strings are copies, so it
@@ -106,7 +124,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, rea
 	// An external service decided. One CUSTOM policy can have many reasons, so
 	// group by reason too.
 	if v.policyNameValue == nil {
-		kind.ReasonHash = eventlog.HashReason(reason)
+		kind.ReasonHash = failures.HashReason(reason)
 	}
 	if q.exchange == nil {
 		// A connection has no record yet, and its destination selects the
@@ -114,7 +132,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, rea
 		kind.FilterChainName = q.authzRequest.Destination.String()
 	} else {
 		kind.FilterChainName = q.exchange.Record.FilterChain
-		kind.ReasonHash += eventlog.HashReason(q.authzRequest.Method + " " + pathWithoutQuery(q.authzRequest.Path))
+		kind.ReasonHash += failures.HashReason(q.authzRequest.Method + " " + pathWithoutQuery(q.authzRequest.Path))
 	}
 	if v.Rule != "" {
 		kind.Cause += " " + v.Rule

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	rules "github.com/gowaypoint/gowaypoint/authz/rbac"
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
@@ -57,12 +58,6 @@ func (f *networkFilter) ConfigWarnings() []string {
 	return notes
 }
 
-// tcpPortDenialHint is appended to the logged reason for a denied connection.
-// It explains why a policy with HTTP conditions can deny all connections to a
-// TCP port. istiod drops such rules from ALLOW policies, and keeps them without
-// their HTTP conditions in DENY policies.
-const tcpPortDenialHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
-
 // Connect evaluates the policies for the connection c. It returns nil if the
 // connection is allowed.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
@@ -82,6 +77,6 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if d.Allowed {
 		return nil
 	}
-	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+tcpPortDenialHint, nil)
+	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+telemetry.TCPDenialHint, nil)
 	return &filter.Denial{TerminationDetails: d.Details, CloseDelay: f.DelayDeny}
 }

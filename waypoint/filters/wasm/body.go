@@ -149,7 +149,7 @@ func (b *pluginBody) processNextChunk(size int) {
 			b.trailers = &header.Fields{}
 		}
 	}
-	if b.stream.pluginFailedOpen.Load() {
+	if b.stream.pluginFailedOpen.Load() != nil {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
 		b.markPausedBytesReadyToForward()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {

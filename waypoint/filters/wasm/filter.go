@@ -60,8 +60,7 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 			if !isPluginFailOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := newNoopPluginPlaceholder(name,
-				err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
+			a := newNoopPluginPlaceholder(name, err.Error()+filter.SkippedPlugin+"requests skip the plugin")
 			var waitErr *pluginNotReadyError
 			if errors.As(err, &waitErr) {
 				a.moduleStillLoading = waitErr.awaitedResource
@@ -264,7 +263,7 @@ func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
 					"not FAIL_OPEN, so connections are rejected", pluginDisplayName(name, c.GetConfig()))
 			}
 			return newNoopPluginPlaceholder(name,
-				fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so "+
+				fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported"+filter.SkippedPlugin+
 					"connections skip the plugin", pluginDisplayName(name, c.GetConfig()))), nil
 		},
 	}

@@ -50,10 +50,10 @@ type streamContext struct {
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
-	// pluginFailedOpen is true if the plugin has failed and its failure policy
-	// lets the request continue without it. It is atomic because bodies read it
-	// without the instance's lock.
-	pluginFailedOpen atomic.Bool
+	// pluginFailedOpen holds the error if the plugin has failed and its failure
+	// policy lets the request continue without it. It is atomic because bodies
+	// read it without the instance's lock.
+	pluginFailedOpen atomic.Pointer[error]
 	// finishCalled is like finished, but is used only by the request's own
 	// goroutine, without the lock.
 	finishCalled bool
@@ -318,6 +318,7 @@ func (s *streamContext) convertResultToFilterAction(reply *filter.Reply, err err
 	}
 	if err != nil {
 		reply = s.failureReply(err)
+		s.recordFailOpen(s.exchange)
 	}
 	if reply != nil {
 		return s.exchange.SendLocalReply(*reply)
@@ -368,7 +369,7 @@ func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 // Response implements [filter.ResponseHeaderFilter].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	s, _ := x.FilterPrivateData(f).(*streamContext)
-	if s == nil || s.pluginFailedOpen.Load() {
+	if s == nil || s.pluginFailedOpen.Load() != nil {
 		return
 	}
 	s, err := s.lockHealthyInstance()
@@ -387,7 +388,15 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		return
 	}
 	x.SetFilterPrivateData(f, nil)
+	s.recordFailOpen(x) // a body callback cannot use x
 	s.finish(true)
+}
+
+// recordFailOpen reports to x if the request has continued without the plugin.
+func (s *streamContext) recordFailOpen(x *filter.Exchange) {
+	if err := s.pluginFailedOpen.Load(); err != nil {
+		x.RecordFailOpen(failures.FilterFailed, "Wasm plugin "+s.filter.plugin.name+" failed: "+(*err).Error())
+	}
 }
 
 // onRequestEnd runs when the request ends. It deletes the request's proxy-wasm
@@ -425,7 +434,7 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 	f := s.filter
 	f.plugin.reportError(err)
 	if f.failOpen && !isLimitError(err) {
-		s.pluginFailedOpen.Store(true)
+		s.pluginFailedOpen.Store(new(err))
 		return nil
 	}
 	return &filter.Reply{

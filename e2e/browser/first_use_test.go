@@ -1,0 +1,142 @@
+package browser
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// waitForVisibleText waits until the element at selector shows text. Unlike
+// waitForText, it ignores text that is hidden or collapsed.
+func waitForVisibleText(ctx context.Context, t *testing.T, selector, text string) {
+	t.Helper()
+	waitUntil(ctx, t, fmt.Sprintf(`(e => e?.checkVisibility() && e.innerText.includes(%q))(document.querySelector(%q))`,
+		text, selector))
+}
+
+// openTab selects a view in the navigation.
+func openTab(ctx context.Context, t *testing.T, name string) {
+	t.Helper()
+	runActions(ctx, t, chromedp.Click(chromedp.CSS("nav a[data-tab="+name+"]")))
+	waitUntil(ctx, t, `document.querySelector("[data-panel=`+name+`]").checkVisibility()`)
+}
+
+// TestQuickStart follows the README in its order: it starts the demo, sends the
+// requests, and only then opens the UI. The first screen must explain the
+// denial without a click, and the command that it offers must work.
+func TestQuickStart(t *testing.T) {
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := startDemo(t)
+	curls := regexp.MustCompile(`(?m)^curl (?:-X (\w+) )?http://127\.0\.0\.1:8080(\S+)`).FindAllSubmatch(readme, -1)
+	if len(curls) != 2 {
+		t.Fatalf("the README has %d curl commands, want 2", len(curls))
+	}
+	for _, curl := range curls {
+		sendRequest(t, string(curl[1]), d.trafficURL+string(curl[2]), nil)
+	}
+
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.EmulateViewport(1280, 720), chromedp.Navigate(d.adminURL))
+	waitForVisibleText(ctx, t, "#latest", "POST /hello")
+	waitForVisibleText(ctx, t, "#latest", `default/allow-get rules[0]: method is "POST", expected "GET"`)
+	waitForVisibleText(ctx, t, "#latest", "waypoint authz explain")
+	y := evaluateScript[float64](ctx, t, `document.querySelector("#latest").getBoundingClientRect().bottom`)
+	if y > 720 {
+		t.Errorf("the request ends at %v px, want it on the first screen of 720 px", y)
+	}
+	checkPageLayouts(ctx, t, "quick-start")
+
+	command := readElementText(ctx, t, "#latest code")
+	shell := exec.CommandContext(t.Context(), "sh", "-c", `waypoint() { "$WAYPOINT_BINARY" "$@"; }; `+command)
+	out, _ := shell.CombinedOutput() // a denial has exit code 1
+	if !strings.HasPrefix(string(out), "DENY") || !strings.Contains(string(out), `method is "POST", expected "GET"`) {
+		t.Errorf("%s printed\n%s\nwant a denial because of the method", command, out)
+	}
+
+	tap := exec.CommandContext(t.Context(), os.Getenv("WAYPOINT_BINARY"), "tap", "--admin", d.adminURL, "--last", "5")
+	if out, err := tap.Output(); err != nil || strings.Count(string(out), "\n") != 1 ||
+		!strings.Contains(string(out), `method is "POST"`) {
+		t.Errorf("tap --last 5 printed %q, %v; want one line for the POST", out, err)
+	}
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("script errors: %q", list)
+	}
+}
+
+// TestUIIsNeverFalselyGreen covers trouble that leaves every response at 200,
+// a failure whose traffic has stopped, and a proxy that has exited.
+func TestUIIsNeverFalselyGreen(t *testing.T) {
+	d := startDemo(t, filepath.Join("testdata", "hidden-trouble.yaml"))
+	for _, service := range []string{"guarded", "limited", "split", "empty"} {
+		sendRequest(t, http.MethodGet, d.trafficURL+"/items", http.Header{"X-Demo-To": {service}})
+	}
+	ctx, _ := startBrowser(t) // the failed requests after the exit are console errors
+	runActions(ctx, t, chromedp.EmulateViewport(1280, 900), chromedp.Navigate(d.adminURL))
+	waitForVisibleText(ctx, t, `#services tr[data-key^="guarded."]`, "failing open")
+	waitForVisibleText(ctx, t, `#services tr[data-key^="limited."]`, "extension skipped")
+	waitForVisibleText(ctx, t, "#problems", "Failing open: the Lua script")
+	waitForVisibleText(ctx, t, "#problems", "brust")
+	waitForVisibleText(ctx, t, "#facts", "1 extension skipped")
+	waitForVisibleText(ctx, t, "#problems details.idle", "s ago") // the Service without pods
+	if text := readElementText(ctx, t, "main"); strings.Contains(text, "resolved") {
+		t.Errorf("the page calls a cause resolved, although only its traffic stopped:\n%s", text)
+	}
+
+	click(ctx, t, `#services button[title^="split."]`)
+	waitForVisibleText(ctx, t, "#services .routes",
+		`path /items/* and header x-user is "ann" → 90% guarded.default:80, 10% limited.default:80`)
+	waitUntil(ctx, t,
+		`/^split-\S+\.default \([\d.:]+\)/.test(document.querySelector("#services .endpoints").innerText)`)
+	checkPageLayouts(ctx, t, "trouble")
+	for tab, want := range map[string]string{
+		"requests": "failed open", "policies": "Policy decisions", "configuration": "brust",
+	} {
+		openTab(ctx, t, tab)
+		waitForVisibleText(ctx, t, "main", want)
+		checkPageLayouts(ctx, t, "trouble-"+tab)
+	}
+
+	top := exec.CommandContext(t.Context(), os.Getenv("WAYPOINT_BINARY"), "top", "--admin", d.adminURL, "--once",
+		"--interval", "100ms")
+	out, err := top.Output()
+	for _, want := range []string{"extension_skipped: ", "brust", "guarded.default  failed open: the Lua script"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("top printed\n%s(%v), want %q", out, err, want)
+		}
+	}
+
+	openTab(ctx, t, "overview")
+	d.stop()
+	waitForVisibleText(ctx, t, "#verdict", "The waypoint is unreachable")
+	if text := evaluateScript[string](ctx, t, "document.body.innerText"); strings.Contains(text, "✓") {
+		t.Errorf("a check mark remains after the proxy has exited:\n%s", text)
+	}
+	checkPageLayouts(ctx, t, "unreachable")
+}
+
+func TestUIShowsFailuresThatRetriesHide(t *testing.T) {
+	const host, now = `"service": "cart.shop.svc.cluster.local"`, `"2026-01-01T00:00:10Z"`
+	address := stubAdminResponses(t, startDemo(t), map[string]string{
+		"/services": `[{"host": "cart.shop.svc.cluster.local", "endpoints": 1, "healthy": 1}]`,
+		"/top": `{"at": ` + now + `, "since": "2026-01-01T00:00:00Z", "state": "LIVE",
+			"routes": [{` + host + `, "requests": 10, "errors": 0, "denied": 0, "retries": 20}],
+			"retried": [{` + host + `, "cause": "endpoint_error", "reason": "status 503",
+				"count": 10, "last": ` + now + `}]}`,
+	})
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForVisibleText(ctx, t, "#services", "67% before retries")
+	waitForVisibleText(ctx, t, "#services", "retrying")
+	waitForVisibleText(ctx, t, "#problems", "Hidden by retries: status 503")
+}

@@ -1,0 +1,62 @@
+package replicas
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// FetchRecent returns the recent requests that match query from the admin port
+// whose URL is base.
+func FetchRecent(ctx context.Context, base string, query url.Values) (*admin.RecentResponse, error) {
+	body, err := Fetch(ctx, base+"/recent?"+query.Encode())
+	if IsNotFound(err) {
+		return nil, errors.New("the proxy does not keep recent requests; it is Envoy or an older gowaypoint")
+	} else if err != nil {
+		return nil, err
+	}
+	response := &admin.RecentResponse{}
+	if json.Unmarshal(body, response) != nil || response.Requests == nil {
+		return nil, fmt.Errorf("%s is not the admin port of a waypoint", base)
+	}
+	return response, nil
+}
+
+// Recent merges the recent requests of all replicas that match query, newest
+// first. If last is positive, it returns at most that many. It fails only if no
+// replica responds.
+func (s *WaypointPodTracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
+	var mu sync.Mutex
+	merged := &admin.RecentResponse{Requests: []*admin.TapStreamMessage{}}
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+		one, err := FetchRecent(ctx, "http://"+tunnel.Address, query)
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, request := range one.Requests {
+			request.Pod = r.podName
+			merged.Requests = append(merged.Requests, request)
+		}
+		return nil
+	})
+	s.mu.Lock()
+	merged.Replicas = s.summarizeWhichPodsResponded(results)
+	s.mu.Unlock()
+	if merged.Replicas.IncludedPodCount == 0 {
+		return nil, errors.New("cannot read the recent requests of any replica: " + merged.Replicas.String())
+	}
+	slices.SortStableFunc(merged.Requests, func(a, b *admin.TapStreamMessage) int { return b.End().Compare(a.End()) })
+	if last > 0 {
+		merged.Requests = merged.Requests[:min(len(merged.Requests), last)]
+	}
+	return merged, nil
+}

@@ -1,0 +1,155 @@
+package tap
+
+import (
+	"cmp"
+	"hash/maphash"
+	"slices"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+// MaxRecent is the number of requests that a [Recent] keeps. It is more than a
+// person reads, and limits the memory to about 1 MiB.
+const MaxRecent = 200
+
+// A Recent keeps the latest unsuccessful requests, without their queries and
+// credentials.
+//
+// It groups requests by cause, then by policy rule or status, client, Service,
+// reason and path. When it is full, it follows the largest group at each level
+// and drops the oldest request there. A frequent cause or a busy client
+// therefore displaces its own requests first.
+//
+// The zero value is ready to use, and all methods are safe for concurrent use.
+type Recent struct {
+	mu    sync.Mutex
+	added uint64 // the number of calls to Add
+	root  group
+}
+
+// A group is a node in the tree of a [Recent]. Only the leaves hold entries.
+type group struct {
+	key      uint64
+	size     int    // the number of entries in this subtree
+	latest   uint64 // the sequence number of the newest entry
+	children []*group
+	entries  []*entry // oldest first
+}
+
+// An entry is one kept request. Its failures are formatted only when someone
+// reads them, because most entries are dropped unread.
+type entry struct {
+	request            Request
+	failure, tolerated *failures.Failure
+	sequence           uint64
+}
+
+// Add keeps a summary of the completed request or TCP session r. The caller
+// decides which requests are worth keeping. Add does not retain r.
+func (c *Recent) Add(r *telemetry.Record) {
+	e := &entry{failure: redactFailure(r.Failure, r), tolerated: redactFailure(r.Tolerated, r)}
+	e.request.fill(r, redactPath)
+	e.request.Reason = redactHeaderValues(e.request.Reason)
+	keys := e.keys()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.added++
+	e.sequence = c.added
+	c.root.add(e, keys[:])
+	if c.root.size > MaxRecent {
+		c.root.dropOne()
+	}
+}
+
+// List returns the kept requests that match f, newest first.
+func (c *Recent) List(f Filter) []*Request {
+	c.mu.Lock()
+	entries := c.root.appendEntries(nil)
+	c.mu.Unlock()
+
+	slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(b.sequence, a.sequence) })
+	list := []*Request{}
+	for _, e := range entries {
+		if f.matchEntry(e) {
+			r := e.request
+			r.describeFailures(e.failure, e.tolerated)
+			list = append(list, &r)
+		}
+	}
+	return list
+}
+
+var seed = maphash.MakeSeed()
+
+// keys returns the key of e's group at each level of the tree.
+func (e *entry) keys() [6]uint64 {
+	r := &e.request
+	type class struct {
+		cause             failures.Cause
+		failed, tolerated bool
+		verdict           string
+	}
+	type outcome struct {
+		policy, rule string
+		status       int
+	}
+	kind := class{failed: e.failure != nil, tolerated: e.tolerated != nil, verdict: r.Verdict}
+	reason := r.Reason
+	if f := cmp.Or(e.failure, e.tolerated); f != nil {
+		kind.cause, kind.verdict = f.Cause, ""
+		reason = f.Said
+	}
+	return [...]uint64{
+		maphash.Comparable(seed, kind),
+		maphash.Comparable(seed, outcome{r.Policy, r.Rule, r.Status}),
+		maphash.String(seed, r.Client),
+		maphash.String(seed, r.Service),
+		failures.HashReason(reason),
+		maphash.Comparable(seed, [...]string{r.Method, r.Path}),
+	}
+}
+
+func (g *group) add(e *entry, keys []uint64) {
+	g.size++
+	g.latest = e.sequence
+	if len(keys) == 0 {
+		g.entries = append(g.entries, e)
+		return
+	}
+	i := slices.IndexFunc(g.children, func(child *group) bool { return child.key == keys[0] })
+	if i < 0 {
+		i = len(g.children)
+		g.children = append(g.children, &group{key: keys[0]})
+	}
+	g.children[i].add(e, keys[1:])
+}
+
+// dropOne drops the oldest entry of the largest group. Among groups of the same
+// size, it picks the one that has been idle the longest.
+func (g *group) dropOne() {
+	g.size--
+	if len(g.children) == 0 {
+		g.entries = slices.Delete(g.entries, 0, 1)
+		return
+	}
+	pick := 0
+	for i, child := range g.children {
+		if best := g.children[pick]; child.size > best.size || child.size == best.size && child.latest < best.latest {
+			pick = i
+		}
+	}
+	g.children[pick].dropOne()
+	if g.children[pick].size == 0 {
+		g.children = slices.Delete(g.children, pick, pick+1)
+	}
+}
+
+func (g *group) appendEntries(list []*entry) []*entry {
+	for _, child := range g.children {
+		list = child.appendEntries(list)
+	}
+	return append(list, g.entries...)
+}

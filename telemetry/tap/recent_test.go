@@ -1,0 +1,184 @@
+package tap_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+)
+
+func deniedRecord(change func(*telemetry.Record)) *telemetry.Record {
+	r := newTelemetryRecord(markRecordDenied)
+	change(r)
+	return r
+}
+
+func liveHeap() int64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// TestRecentFloodStaysWithinFixedMemory denies requests that differ in every
+// field and exceed every length limit.
+func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
+	const limit = 1 << 20
+	long := strings.Repeat("x", 2000)
+	before := liveHeap()
+	recent := &tap.Recent{}
+	for i := range 10_000 {
+		unique := strconv.Itoa(i) + long
+		recent.Add(deniedRecord(func(r *telemetry.Record) {
+			r.Method, r.Path, r.Authority, r.RequestID = unique, "/"+unique, unique, unique
+			r.PeerPrincipal, r.FilterChain = unique, "inbound-vip|80|http|"+unique
+			r.Authz.Detail = unique
+		}))
+	}
+	used := liveHeap() - before
+	t.Logf("the flood left %d bytes", used)
+	if n := len(recent.List(tap.Filter{})); n != tap.MaxRecent || used > limit {
+		t.Errorf("after a flood, Recent has %d requests in %d bytes, want %d in at most %d", n, used, tap.MaxRecent,
+			limit)
+	}
+}
+
+func TestRecentKeepsRareRequests(t *testing.T) {
+	distinctPaths := func(r *telemetry.Record, i int) { r.Path = "/" + strconv.Itoa(i) }
+	for name, c := range map[string]struct {
+		rare  func(*telemetry.Record)
+		flood func(*telemetry.Record, int)
+	}{
+		"a failure among denials from many clients": {
+			func(r *telemetry.Record) { r.Authz, r.Failure = telemetry.Authz{}, &failures.Failure{} },
+			func(r *telemetry.Record, i int) { r.PeerPrincipal = strconv.Itoa(i) },
+		},
+		"another policy": {
+			func(r *telemetry.Record) { r.Authz.Verdict = &telemetry.Verdict{Policy: "shop/rare"} },
+			func(r *telemetry.Record, i int) { r.PeerPrincipal = strconv.Itoa(i) },
+		},
+		"another client": {
+			func(r *telemetry.Record) { r.PeerPrincipal = "rare" },
+			func(r *telemetry.Record, i int) { r.FilterChain = "|" + strconv.Itoa(i) },
+		},
+		"another Service": {func(r *telemetry.Record) { r.FilterChain = "|rare" }, distinctPaths},
+		"another reason":  {func(r *telemetry.Record) { r.Authz.Detail = "port is 80" }, distinctPaths},
+		"another path":    {func(r *telemetry.Record) { r.Path = "/rare" }, func(*telemetry.Record, int) {}},
+	} {
+		var recent tap.Recent
+		recent.Add(deniedRecord(func(r *telemetry.Record) {
+			c.rare(r)
+			r.RequestID = "rare"
+		}))
+		for i := range 5 * tap.MaxRecent {
+			recent.Add(deniedRecord(func(r *telemetry.Record) {
+				c.flood(r, i)
+				r.RequestID = strconv.Itoa(i)
+			}))
+		}
+		list := recent.List(tap.Filter{})
+		if first, last := list[0].ID, list[len(list)-1].ID; first != "999" || last != "rare" {
+			t.Errorf("%s: List runs from %q to %q, want from the newest (999) to the rare request", name, first, last)
+		}
+	}
+}
+
+type headerLines [][2]string
+
+func (headerLines) Get(string) (string, bool) { return "", false }
+
+func (h headerLines) Lines(yield func(name, value string) bool) {
+	for _, line := range h {
+		if !yield(line[0], line[1]) {
+			return
+		}
+	}
+}
+
+func TestRecentKeepsNoCredentials(t *testing.T) {
+	reason := func(text string) func(*telemetry.Record) {
+		return func(r *telemetry.Record) { r.Authz.Detail = text }
+	}
+	repeated := func(header, value, said string) func(*telemetry.Record) {
+		return func(r *telemetry.Record) {
+			r.Path = "/cart?code=SECRETquery"
+			r.RequestHeaders = headerLines{{":authority", "cart.shop"}, {header, value}}
+			r.Failure = &failures.Failure{Cause: failures.EndpointError, Said: said}
+		}
+	}
+	for _, c := range []struct {
+		change func(*telemetry.Record)
+		want   string
+	}{
+		{func(r *telemetry.Record) { r.Path = "/cart?token=SECRET" }, `"path":"/cart"`},
+		{func(r *telemetry.Record) { r.Path = "/cart#SECRET" }, `"path":"/cart"`},
+		{func(r *telemetry.Record) { r.Path = "/cart;jsessionid=SECRET/7" }, `"path":"/cart/7"`},
+		{func(r *telemetry.Record) { r.Authority = "ann:SECRET@cart" }, `"host":"cart"`},
+		{reason(`header x-key is "SECRET\" SECRET", expected "a"`), `header x-key is (redacted), expected \"a\"`},
+		{reason(`header x is "SECRET…, expected "a"; method is "POST"`), `method is \"POST\"`},
+		{reason(`header x is "SECRET" and "SECRET" (repeated header)`), `header x is (redacted) (repeated`},
+		{reason(`header :path is "/a?b=` + strings.Repeat("SECRET", 100)), `header :path is (redacted)`},
+		{reason(`path is "/a;s=SECRET", expected "/b"`), `path is \"/a;(redacted)\", expected \"/b\"`},
+		{reason(`header x is none, expected any; path is "/a"`), `path is \"/a\"`},
+		{repeated("authorization", "Bearer SECRET.0123456789.SECRET", "bad SECRET.0123456789.SECRET for cart.shop"),
+			"bad (redacted) for cart.shop"},
+		{repeated("cookie", "a=b; id=SECRETcookie", "no session SECRETcookie"), "no session (redacted)"},
+		{repeated("accept", "*/*", "unknown code SECRETquery"), "unknown code (redacted)"},
+	} {
+		var recent tap.Recent
+		recent.Add(deniedRecord(c.change))
+		got, err := json.Marshal(recent.List(tap.Filter{}))
+		if err != nil || strings.Contains(string(got), "SECRET") || !strings.Contains(string(got), c.want) {
+			t.Errorf("List = %s, %v; want %s and no secret", got, err, c.want)
+		}
+	}
+}
+
+func TestRecentFilter(t *testing.T) {
+	var recent tap.Recent
+	recent.Add(deniedRecord(func(r *telemetry.Record) { r.RequestID = "denied" }))
+	recent.Add(newTelemetryRecord(func(r *telemetry.Record) {
+		r.RequestID, r.ResponseCode, r.PeerPrincipal = "failed", 503, "spiffe://cluster.local/ns/web/sa/front-2"
+		r.Failure = &failures.Failure{Cause: failures.NoEndpoints}
+	}))
+	recent.Add(newTelemetryRecord(func(r *telemetry.Record) {
+		r.RequestID, r.Path = "retried", "/books"
+		r.Tolerated = &failures.Failure{Cause: failures.EndpointReset}
+	}))
+	for filter, want := range map[tap.Filter][]string{
+		{}:                        {"retried", "failed", "denied"},
+		{Status: "denied"}:        {"denied"},
+		{Status: "5xx"}:           {"failed"},
+		{Cause: "no_endpoints"}:   {"failed"},
+		{Cause: "endpoint_reset"}: {"retried"},
+		{Client: "web/front"}:     {"retried", "denied"},
+		{Path: "/books"}:          {"retried"},
+		{Service: "books"}:        nil,
+	} {
+		var got []string
+		for _, r := range recent.List(filter) {
+			got = append(got, r.ID)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("List(%+v) = %q, want %q", filter, got, want)
+		}
+	}
+}
+
+func BenchmarkRecentAdd(b *testing.B) {
+	var recent tap.Recent
+	records := make([]*telemetry.Record, 1000)
+	for i := range records {
+		records[i] = deniedRecord(func(r *telemetry.Record) { r.Path = fmt.Sprint("/", i) })
+	}
+	for i := 0; b.Loop(); i++ {
+		recent.Add(records[i%len(records)])
+	}
+}

@@ -1,0 +1,115 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+)
+
+const recentHelp = "latest denied and failed requests (?last, ?service, ?path, ?status, ?client, ?cause)"
+
+// A RecentResponse is the response of /recent.
+type RecentResponse struct {
+	// Requests lists the latest unsuccessful requests, newest first.
+	Requests []*TapStreamMessage `json:"requests"`
+	// Replicas is set only in a response that merges several replicas.
+	Replicas *ReplicaQuerySummary `json:"replicas,omitempty"`
+}
+
+// parseRecentQuery returns the filter of a request to /recent, and the number
+// of requests to return.
+func parseRecentQuery(q url.Values) (f tap.Filter, last int, err error) {
+	last = tap.MaxRecent
+	if q.Has("last") {
+		if last, err = strconv.Atoi(q.Get("last")); err != nil || last < 1 {
+			return f, 0, fmt.Errorf("invalid last %q: must be a positive number", q.Get("last"))
+		}
+	}
+	f = parseTapFilter(q)
+	return f, last, f.Check()
+}
+
+func (s *Server) serveRecent(w http.ResponseWriter, r *http.Request) {
+	filter, last, err := parseRecentQuery(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	list := s.dataSources.FailureLog().Recent.List(filter)
+	response := RecentResponse{Requests: []*TapStreamMessage{}}
+	for _, request := range list[:min(len(list), last)] {
+		response.Requests = append(response.Requests,
+			&TapStreamMessage{Request: request, Explain: explainArgs(request)})
+	}
+	writeJSONValue(w, response)
+}
+
+func (d dashboard) serveRecent(w http.ResponseWriter, r *http.Request) {
+	_, last, err := parseRecentQuery(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if !r.URL.Query().Has("last") {
+		last = 0
+	}
+	response, err := d.replicas.Recent(r.Context(), r.URL.Query(), last)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	writeJSONValue(w, response)
+}
+
+// explainArgs returns the arguments, quoted for a POSIX shell, that make
+// "waypoint authz explain" evaluate r. It returns "" unless an ALLOW or DENY
+// policy denied r.
+func explainArgs(r *tap.Request) string {
+	if r.Verdict != "denied" || r.Action != "ALLOW" && r.Action != "DENY" {
+		return ""
+	}
+	q := query.Query{IsTCPConnection: r.Protocol == "", Method: r.Method, Host: r.Host, Port: r.Port}
+	q.Path, _, _ = strings.Cut(r.Path, "?")
+	q.SourceIP, _ = netip.ParseAddr(r.ClientIP)
+	if r.Client != r.ClientIP {
+		q.ClientIdentity = r.Client
+	}
+	// A ServiceEntry or a pod has no name that the proxy knows.
+	target := "--chain " + query.ShellQuote(r.Service)
+	if service, _, ok := strings.Cut(r.Service, ".svc."); ok {
+		name, namespace, _ := strings.Cut(service, ".")
+		target = "--for " + query.ShellQuote("Service/"+namespace+"/"+name)
+	}
+	return target + " " + q.ShellArgs()
+}
+
+// maxDenialExamples limits the denials in /top, which clients poll often.
+const maxDenialExamples = 20
+
+// DenialExamples returns the newest of the denied requests for each Service and
+// reason, newest first.
+func DenialExamples(denied []*tap.Request) []*tap.Request {
+	type key struct {
+		service, policy, rule string
+		reason                uint64
+	}
+	newestFirst := func(a, b *tap.Request) int { return b.At.Compare(a.At) }
+	seen := map[key]bool{}
+	var examples []*tap.Request
+	for _, r := range slices.SortedStableFunc(slices.Values(denied), newestFirst) {
+		k := key{r.Service, r.Policy, r.Rule, failures.HashReason(r.Reason)}
+		if r.Cause == "" && !seen[k] && len(examples) < maxDenialExamples {
+			seen[k] = true
+			examples = append(examples, r)
+		}
+	}
+	return examples
+}
