@@ -13,38 +13,21 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 func translateStringMatcher(m *matcherv3.StringMatcher) (authz.Pattern, error) {
-	var pattern authz.Pattern
-	switch match := m.GetMatchPattern().(type) {
-	case *matcherv3.StringMatcher_Exact:
-		pattern = authz.Exact(match.Exact)
-	case *matcherv3.StringMatcher_Prefix:
-		pattern = authz.Prefix(match.Prefix)
-	case *matcherv3.StringMatcher_Suffix:
-		pattern = authz.Suffix(match.Suffix)
-	case *matcherv3.StringMatcher_Contains:
-		pattern = authz.Contains(match.Contains)
-	case *matcherv3.StringMatcher_SafeRegex:
-		if m.GetIgnoreCase() {
-			return pattern,
-				wrapFieldError("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
-					"(?i) in the expression instead"))
-		}
-		var err error
-		if pattern, err = translateRegex(match.SafeRegex); err != nil {
-			return pattern, wrapFieldError("safe_regex", err)
-		}
-	case *matcherv3.StringMatcher_Custom:
-		return pattern, unsupportedFieldError("custom", "extension "+match.Custom.GetTypedConfig().GetTypeUrl())
-	default:
+	pattern, err := xdsmatch.String(m)
+	switch {
+	case m.GetCustom() != nil:
+		return pattern, unsupportedFieldError("custom", "extension "+m.GetCustom().GetTypedConfig().GetTypeUrl())
+	case errors.Is(err, xdsmatch.ErrUnsupported):
 		return pattern, errors.New("match_pattern: missing or unsupported type")
+	case m.GetSafeRegex() != nil && m.GetIgnoreCase():
+		return authz.Pattern{}, wrapFieldError("ignore_case", errors.New("cannot be used with safe_regex (Envoy "+
+			"rejects it too); use (?i) in the expression instead"))
 	}
-	if m.GetIgnoreCase() {
-		pattern = pattern.IgnoreCase()
-	}
-	return pattern, nil
+	return pattern, wrapFieldError("safe_regex", err)
 }
 
 // translateXDSStringMatcher translates the StringMatcher that matcher trees

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // maxRegexSize limits the length of a SAN regular expression, in bytes. Istio's
@@ -75,33 +77,24 @@ var allSANTypes = []tlsv3.SubjectAltNameMatcher_SanType{
 
 func compileSANMatcher(
 	path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType,
-) (sanMatcher, error) {
-	out := sanMatcher{sanTypes: kinds, exactName: m.GetExact()}
-	switch p := m.GetMatchPattern().(type) {
-	case *matcherv3.StringMatcher_Exact:
-		out.pattern, out.description = authz.Exact(p.Exact), fmt.Sprintf("exact %q", p.Exact)
-	case *matcherv3.StringMatcher_Prefix:
-		out.pattern, out.description = authz.Prefix(p.Prefix), fmt.Sprintf("prefix %q", p.Prefix)
-	case *matcherv3.StringMatcher_Suffix:
-		out.pattern, out.description = authz.Suffix(p.Suffix), fmt.Sprintf("suffix %q", p.Suffix)
-	case *matcherv3.StringMatcher_Contains:
-		out.pattern, out.description = authz.Contains(p.Contains), fmt.Sprintf("contains %q", p.Contains)
-	case *matcherv3.StringMatcher_SafeRegex:
-		expr := p.SafeRegex.GetRegex()
-		if len(expr) > maxRegexSize {
-			return out, fieldErrorf(path+".safe_regex", "is too long: %d bytes, but the limit is %d",
-				len(expr), maxRegexSize)
-		}
-		re, err := authz.Regex(expr)
-		if err != nil {
-			return out, fieldErrorf(path+".safe_regex", "invalid regular expression: %v", err)
-		}
-		out.pattern, out.description = re, fmt.Sprintf("regex %q", expr)
-	default:
-		return out, fieldErrorf(path, "must use exact, prefix, suffix, contains or safe_regex")
+) (out sanMatcher, err error) {
+	if size := len(m.GetSafeRegex().GetRegex()); size > maxRegexSize {
+		return out, fieldErrorf(path+".safe_regex", "is too long: %d bytes, but the limit is %d", size, maxRegexSize)
 	}
-	if m.GetIgnoreCase() {
-		out.pattern = out.pattern.IgnoreCase()
+	out = sanMatcher{sanTypes: kinds, exactName: m.GetExact()}
+	out.pattern, err = xdsmatch.String(m)
+	switch {
+	case errors.Is(err, xdsmatch.ErrUnsupported):
+		return out, fieldErrorf(path, "%v", err)
+	case err != nil:
+		return out, fieldErrorf(path+".safe_regex", "invalid regular expression: %v", err)
+	}
+	out.description = out.pattern.String()
+	switch {
+	case m.GetExact() != "":
+		out.description = fmt.Sprintf("exact %q", m.GetExact())
+	case m.GetContains() != "":
+		out.description = fmt.Sprintf("contains %q", m.GetContains())
 	}
 	return out, nil
 }

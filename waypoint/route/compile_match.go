@@ -12,6 +12,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // compileMatch compiles the RouteMatch m into out. If m has an unsupported
@@ -115,27 +117,17 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	return h, err
 }
 
-// compileStringMatcher compiles m. ignore_case has no effect on a regular
-// expression.
+// compileStringMatcher compiles m, with the hints that speed up routing.
 func compileStringMatcher(m *matcherv3.StringMatcher) (t stringMatcher, err error) {
-	switch s := m.GetMatchPattern().(type) {
-	case *matcherv3.StringMatcher_Exact:
-		t = exactMatcher(s.Exact)
-	case *matcherv3.StringMatcher_Prefix:
-		t = prefixMatcher(s.Prefix)
-	case *matcherv3.StringMatcher_Suffix:
-		t.Pattern = authz.Suffix(s.Suffix)
-	case *matcherv3.StringMatcher_Contains:
-		t.Pattern = authz.Contains(s.Contains)
-	case *matcherv3.StringMatcher_SafeRegex:
-		t, err = compileRegexMatcher(s.SafeRegex.GetRegex())
+	if re := m.GetSafeRegex(); re != nil {
+		t, err = compileRegexMatcher(re.GetRegex())
 		return t, wrapFieldError("safe_regex", err)
-	default:
+	}
+	if t.Pattern, err = xdsmatch.String(m); err != nil {
 		return t, wrapFieldError("custom", errUnsupported)
 	}
-	if m.GetIgnoreCase() {
-		t.Pattern = t.IgnoreCase()
-	}
+	t.requiredPrefix = m.GetExact() + m.GetPrefix()
+	_, t.isExactMatch = m.GetMatchPattern().(*matcherv3.StringMatcher_Exact)
 	return t, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,18 +16,16 @@ import (
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
-)
 
-// defaultClockSkewSeconds is the default tolerance for clock skew when a
-// token's exp and nbf claims are checked.
-const defaultClockSkewSeconds = 60
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
+)
 
 // A provider is a compiled JwtProvider. It defines which tokens are valid and
 // how their claims are exposed.
 type provider struct {
 	id                uint64
 	issuer            string
-	audiences         audienceList
+	audiences         jwtrule.Audiences
 	subjectMatcher    *route.NameMatcher // nil allows any subject
 	clockSkewSeconds  uint64
 	requireExpiration bool          // tokens must have an exp claim
@@ -45,37 +42,10 @@ type provider struct {
 	headerMetadataKey, failedStatusMetadataKey string // metadata keys; empty if not stored
 }
 
-// An audienceList holds the normalized audiences that a token may have. An
-// empty list allows any audience.
-type audienceList []string
-
-func newAudienceList(list []string) (a audienceList) {
-	for _, s := range list {
-		a = append(a, normalizeAudience(s))
-	}
-	return a
-}
-
-func (a audienceList) allowsAny(list []string) bool {
-	return len(a) == 0 ||
-		slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, normalizeAudience(s)) })
-}
-
-// normalizeAudience removes the parts of an audience that Envoy ignores in
-// comparisons: an http or https scheme, and a trailing slash.
-func normalizeAudience(s string) string {
-	if rest, ok := strings.CutPrefix(s, "http://"); ok {
-		s = rest
-	} else {
-		s = strings.TrimPrefix(s, "https://")
-	}
-	return strings.TrimSuffix(s, "/")
-}
-
 func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes []string, err error) {
 	p = &provider{
-		id: m.providerIDCounter.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
-		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
+		id: m.providerIDCounter.Add(1), issuer: c.GetIssuer(), audiences: c.GetAudiences(),
+		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), jwtrule.DefaultClockSkew),
 		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
 		maxTokenLifetime:  c.GetMaxLifetime().AsDuration(),
 		tokenLocations:    newTokenLocations(c), forwardToken: c.GetForward(), clearRouteCache: c.GetClearRouteCache(),
@@ -135,7 +105,7 @@ type verifiedToken struct {
 // provider's audiences. The returned token is nil unless the status is
 // statusValid.
 func (p *provider) verifyToken(
-	c *jwtVerificationState, f *extractedToken, audiences audienceList,
+	c *jwtVerificationState, f *extractedToken, audiences jwtrule.Audiences,
 ) (*verifiedToken, verifyStatus) {
 	a := c.filter.keyAndTokenCaches.tokenCache.get(p.id, f.rawToken)
 	c.filter.counters.recordCacheLookup(a != nil)
@@ -190,7 +160,7 @@ func (p *provider) verifyToken(
 // even if the token's signature check is cached. A non-nil audiences argument
 // overrides the provider's list of allowed audiences.
 func (p *provider) validateClaims(
-	c *jwtVerificationState, f *extractedToken, t *registeredClaims, audiences audienceList,
+	c *jwtVerificationState, f *extractedToken, t *registeredClaims, audiences jwtrule.Audiences,
 ) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
@@ -203,7 +173,7 @@ func (p *provider) validateClaims(
 		audiences = p.audiences
 	}
 	switch {
-	case !audiences.allowsAny(t.audiences):
+	case !audiences.Accept(t.audiences):
 		return statusWrongAudience
 	case p.subjectMatcher != nil && !p.subjectMatcher.Match(t.subject):
 		return statusVerificationFailed

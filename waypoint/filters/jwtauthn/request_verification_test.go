@@ -13,6 +13,8 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // checkCounters fails the test unless the filter's nonzero counters in stats
@@ -263,8 +265,8 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	var got []string
 	for _, l := range newTokenLocations(providers...) {
 		place := []string{
-			locationHeader: "header", locationQuery: "query", locationCookie: "cookie",
-		}[l.kind] + " " + l.name + l.headerValuePrefix + ": "
+			jwtrule.Header: "header", jwtrule.Param: "query", jwtrule.Cookie: "cookie",
+		}[l.Kind] + " " + l.Name + l.Prefix + ": "
 		for _, issuer := range []string{"a", "b", "c", "d"} {
 			if l.allowsIssuer(issuer) {
 				place += issuer

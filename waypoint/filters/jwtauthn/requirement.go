@@ -11,6 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // A requirementKind identifies the type of a JWT requirement.
@@ -31,7 +33,7 @@ const (
 type jwtRequirement struct {
 	kind      requirementKind
 	provider  *provider
-	audiences audienceList // overrides the provider's audiences
+	audiences jwtrule.Audiences // overrides the provider's audiences
 	children  []jwtRequirement
 	// allowMissing applies to requireAny. allowFailed applies to requireAny and
 	// to requireValidIfPresent, which always allows a missing token.
@@ -70,7 +72,7 @@ func (f *httpFilter) compileProviderRequirement(name string, only []string) (jwt
 	if p == nil {
 		return jwtRequirement{}, fmt.Errorf("provider %q is not configured", name)
 	}
-	return jwtRequirement{kind: requireOneProvider, provider: p, audiences: newAudienceList(only)}, nil
+	return jwtRequirement{kind: requireOneProvider, provider: p, audiences: only}, nil
 }
 
 func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]jwtRequirement, error) {

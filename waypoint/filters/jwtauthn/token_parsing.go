@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // maxJSONDepth limits the nesting depth of the objects and lists in a token's
@@ -120,10 +122,10 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 // checkValidityPeriod checks the token's nbf and exp claims against now, which
 // is in Unix seconds. It tolerates a clock skew of skew seconds.
 func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
-	if now+skew < t.notBefore {
+	if jwtrule.Premature(t.notBefore, now, skew) {
 		return statusNotYetValid
 	}
-	if t.hasExpiry && now > skew && now-skew > t.expiresAt {
+	if t.hasExpiry && jwtrule.Expired(t.expiresAt, now, skew) {
 		return statusExpired
 	}
 	return statusValid
