@@ -96,7 +96,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		w.enqueue(func(r *manifestReader) {
 			r.rememberFluxVariableValues(spec.memberValue("postBuild").memberValue("substitute"))
 		})
-		w.recordSkippedPatches(file, "", namespace, spec)
+		w.recordSkippedPatches(file, "", "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
 			k := SkippedManifest{
@@ -189,7 +189,9 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 //
 // The argument k is the parsed kustomization, and dir is its directory. For a
 // Flux Kustomization resource, dir is empty.
-func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *documentNode) (found bool) {
+func (w *inputFileWalker) recordSkippedPatches(
+	file, dir, buildDir, namespace string, k *documentNode,
+) (found bool) {
 	if !w.resultReceiver.options.SkipUnreadableInput {
 		return false
 	}
@@ -203,7 +205,7 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 			text := patch.toJSON()
 			if path := filepath.Join(dir, patchEntryFilePath(patch)); dir != "" {
 				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
-					dir + "` instead"
+					buildDir + "` instead"
 				if data := readFileWithinLimit(path); data != nil {
 					skip.File, skip.Line, text = path, 0, append(text, data...)
 				}
@@ -225,7 +227,9 @@ func (w *inputFileWalker) recordSkippedPatches(file, dir, namespace string, k *d
 // Such a resource is marked as possibly containing policies in three cases: k
 // patches policies, k sets a namespace, or its directory dir was passed
 // directly to Load.
-func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *documentNode, patchesPolicies bool) {
+func (w *inputFileWalker) recordUnavailableResources(
+	file, dir, buildDir string, k *documentNode, patchesPolicies bool,
+) {
 	if !w.resultReceiver.options.SkipUnreadableInput || w.isExcluded(file) {
 		return
 	}
@@ -241,7 +245,7 @@ func (w *inputFileWalker) recordUnavailableResources(file, dir string, k *docume
 			File: file, Line: e.line,
 			skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
-				dir + "` instead",
+				buildDir + "` instead",
 		}
 		if patchesPolicies || namespace != "" || w.resultReceiver.inputPaths[filepath.Clean(dir)] {
 			skip.ImpactOnAuthorization = ImpactUnknown

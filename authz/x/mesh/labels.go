@@ -45,11 +45,19 @@ func Waypoint(namespace string, own, inherited map[string]string) (gatewayNamesp
 	if _, ok := own[LabelUseWaypoint]; !ok {
 		from = inherited
 	}
-	name = from[LabelUseWaypoint]
+	return WaypointNamed(namespace, from, LabelUseWaypoint, LabelUseWaypointNamespace)
+}
+
+// WaypointNamed is like [Waypoint] for one object's labels, whose keys nameKey
+// and namespaceKey hold the reference. A canary has its own pair of keys.
+func WaypointNamed(
+	namespace string, labels map[string]string, nameKey, namespaceKey string,
+) (gatewayNamespace, name string) {
+	name = labels[nameKey]
 	if name == "" || name == "none" {
 		return "", ""
 	}
-	return cmp.Or(from[LabelUseWaypointNamespace], namespace), name
+	return cmp.Or(labels[namespaceKey], namespace), name
 }
 
 // IngressUsesWaypoint reports whether gateways send the traffic of a Service

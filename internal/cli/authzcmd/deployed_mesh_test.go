@@ -58,6 +58,10 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 		{"overlay cannot be built", mergeFiles(overlays, map[string]string{
 			"prod/kustomization.yaml": overlays["prod/kustomization.yaml"] + "\ncomponents: [https://example.com/c]",
 		}), "check ." + checkAdmin, exitError, "DEPENDS"},
+		{"the hint names the overlay, not its component", mergeFiles(overlays, map[string]string{
+			"prod/kustomization.yaml": "resources: [../base, 'https://example.com/r']\ncomponents: [../c]",
+			"c/kustomization.yaml":    "kind: Component\npatches: [{target: {kind: AuthorizationPolicy}, patch: x}]",
+		}), "check . -o json" + checkAdmin, exitError, "was not applied; pass the output of `kubectl kustomize prod`"},
 		{"directory is dropped", dropped, "diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"directory is dropped from the root", dropped, "diff a/apps b/apps", exitDenied, "DENIED -> ALLOWED"},
 		{"Argo CD sets the namespace", map[string]string{

@@ -21,7 +21,9 @@ func Build(dir string) ([]byte, error) {
 	if err := checkOnlyLocalReferences(dir, map[string]bool{}); err != nil {
 		return nil, err
 	}
-	objects, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
+	options := krusty.MakeDefaultOptions()
+	options.Reorder = krusty.ReorderOptionUnspecified // as in kubectl; otherwise sortOptions logs a warning
+	objects, err := krusty.MakeKustomizer(options).Run(filesys.MakeFsOnDisk(), dir)
 	if err != nil {
 		return nil, err
 	}
