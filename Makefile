@@ -37,7 +37,7 @@ GOLANGCI_VERSION := v2.15.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential luajit mutants lab soak \
+.PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab soak \
 	conformance gateway-api istio-tests record bench bench-full bench-short bench-authz lint outdated image release clean
 
 help: ## List the targets
@@ -68,7 +68,7 @@ test: ## Run the unit tests (requires only Go)
 
 test-long: ## Run the checks that are too slow for CI (requires root; takes hours)
 	$(MAKE) e2e ON_ENVOY=.
-	$(MAKE) soak istio-tests release
+	$(MAKE) meshes soak istio-tests release
 	GOWAYPOINT_LAB_NEWEST=1 $(MAKE) lab
 	$(MAKE) bench-full
 
@@ -112,6 +112,9 @@ SEED ?= 1
 
 differential: ## Compare authz with Envoy on a million generated cases; options: SEED, PAIRS
 	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./differential -pairs $(PAIRS) -seed $(SEED)
+
+meshes: ## Compare the policy tools with istiod on generated meshes; options: SEED, MESHES
+	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy -count=1 -v -timeout 4h ./generated
 
 PROGRAMS ?= 1000
 

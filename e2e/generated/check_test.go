@@ -16,7 +16,7 @@ func TestCheck(t *testing.T) {
 	var mu sync.Mutex
 	counts := map[string]int{}
 	forEachSeed(t, 1, func(t *testing.T, seed uint64) {
-		m := Generate(seed, optionsFor(seed))
+		m := Generate(seed, toolOptions(seed))
 		requests := Requests(m, seed, 30)
 		first := true
 		failIf(t, m, func(m Mesh) string {
@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 							result.Because, o)
 					}
 				}
-				if first && !optionsFor(seed).Unknown {
+				if first && !toolOptions(seed).Unknown {
 					mu.Lock()
 					counts["all"]++
 					counts[result.Verdict]++

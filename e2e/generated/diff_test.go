@@ -12,8 +12,8 @@ import (
 func TestDiff(t *testing.T) {
 	var codes [3]atomic.Int32
 	forEachSeed(t, 3, func(t *testing.T, seed uint64) {
-		original := Generate(seed, optionsFor(seed))
-		edited := Edit(original, seed, optionsFor(seed))
+		original := Generate(seed, toolOptions(seed))
+		edited := Edit(original, seed, toolOptions(seed))
 		// The same edit, for the smaller meshes of the shrinker.
 		edit := func(m Mesh) (Mesh, string) {
 			if len(edited) >= len(original) {

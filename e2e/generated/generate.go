@@ -14,6 +14,8 @@ type Options struct {
 	Sidecars bool
 	// Unknown adds objects whose effect the offline tools do not predict.
 	Unknown bool
+	// Rare adds objects with uncommon features, such as wildcard hosts.
+	Rare bool
 }
 
 // meshConfig defines the provider of CUSTOM policies, which allows everything.
@@ -39,6 +41,9 @@ func Generate(seed uint64, o Options) Mesh {
 	g.addAuthentication()
 	for i := range 1 + g.IntN(4) {
 		g.addPolicy(fmt.Sprint("p", i))
+	}
+	for i := 0; o.Rare && i < 2; i++ {
+		g.addRare()
 	}
 	if o.Unknown {
 		g.addUnknown()

@@ -56,6 +56,13 @@ func forEachSeed(t *testing.T, share int, f func(t *testing.T, seed uint64)) {
 // optionsFor gives every fifth mesh an object that the tools do not understand.
 func optionsFor(seed uint64) Options { return Options{Unknown: seed%5 == 0} }
 
+// toolOptions also gives every other mesh some rare features.
+func toolOptions(seed uint64) Options {
+	o := optionsFor(seed)
+	o.Rare = seed%2 == 0
+	return o
+}
+
 // shrinks limits the failures that are minimized, which takes up to a minute.
 var shrinks atomic.Int32
 

@@ -30,7 +30,7 @@ type migration struct {
 func TestMigrate(t *testing.T) {
 	var changes, plans atomic.Int32
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
-		options := optionsFor(seed)
+		options := toolOptions(seed)
 		options.Sidecars = true
 		original := Generate(seed, options)
 		requests := Requests(original, seed, 100)
