@@ -80,6 +80,12 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 			if len(p.selector) > 0 == level.selects && (!level.selects || level.namespace != s.RootNamespace()) &&
 				mesh.Selects(p.selector, w.Labels) {
 				next = append(next, p.possibleMTLSModes(port, modes)...)
+				// For ztunnel, some istiod releases let a port's DISABLE override
+				// only a mode that the same object sets.
+				if w.Mode == istio.Ambient && cmp.Or(p.mtlsMode, "UNSET") == "UNSET" &&
+					p.mtlsModeByPort[strconv.Itoa(int(port))] == MTLSDisable {
+					next = append(next, modes...)
+				}
 			}
 		}
 		if next != nil {
@@ -88,6 +94,19 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLSSetting {
 		}
 	}
 	return modes
+}
+
+// DisablesMTLS reports whether any PeerAuthentication has the mode DISABLE.
+func (s *Set) DisablesMTLS() bool {
+	for _, all := range s.peerAuthentications {
+		for _, p := range all {
+			if p.mtlsMode == MTLSDisable ||
+				slices.Contains(slices.Collect(maps.Values(p.mtlsModeByPort)), MTLSDisable) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // possibleMTLSModes returns the mutual TLS modes that may be in effect on the

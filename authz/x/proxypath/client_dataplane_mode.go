@@ -22,6 +22,9 @@ type client struct {
 	// outsideMesh is true if the client's pods are not in the mesh, so that
 	// their connections have no identity.
 	outsideMesh bool
+	// keepsIdentity is true if the client is known to be in ambient mode and a
+	// PeerAuthentication disables mutual TLS, which does not affect HBONE.
+	keepsIdentity bool
 	// hasSidecar and isGateway indicate that an Envoy routes the client's
 	// requests, either as its sidecar or because the client is a gateway.
 	hasSidecar, isGateway bool
@@ -35,7 +38,8 @@ type client struct {
 // key returns a string that differs for clients whose requests pass through
 // different proxies.
 func (c *client) key(set *manifest.Set) string {
-	key := fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, " ", c.gatewayName)
+	key := fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.keepsIdentity, c.hasSidecar, c.isGateway, " ",
+		c.gatewayName)
 	if !c.hasSidecar {
 		return key
 	}
@@ -101,6 +105,7 @@ func classifyClient(set *manifest.Set, called istio.Object, o *ClientAndDestinat
 		}
 		for _, mode := range enrolledModes(set, w, o.DefaultPodMode) {
 			c := newClient(identity, w, mode)
+			c.keepsIdentity = mode == istio.Ambient && set.DisablesMTLS()
 			if !slices.ContainsFunc(all, func(o client) bool { return o.key(set) == c.key(set) }) {
 				all = append(all, c)
 			}

@@ -90,6 +90,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	}
 	t := f.newTarget(f.foundPaths.Destination)
 	t.Gateway = istio.Object{Namespace: at.Namespace, Name: at.Name}
+	t.TCP = f.TCP && !f.httpOnTCPPort // it detects the protocol of calls to pods
 	return []Proxy{
 		{
 			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.foundPaths.DestinationPort,
@@ -310,10 +311,10 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 // if p enforces nothing and is therefore left out of its path.
 func (f *pathFinder) podUnknowns(before int, p *Proxy, decides bool) []Unknown {
 	g := pathFinder{manifests: f.manifests}
-	switch {
-	case !decides:
+	if !decides {
 		g.addProxyUnknowns(before, p)
-	case before > 0 || f.usesClientSidecar() || f.client.isGateway:
+	}
+	if (decides || f.foundPaths.MayRequireMTLS) && (before > 0 || f.usesClientSidecar() || f.client.isGateway) {
 		g.addUnknowns(before, f.manifests.UnknownsFor(manifest.AtConnection, f.backend))
 	}
 	return g.unknowns

@@ -14,11 +14,12 @@ import (
 // A pathFinder holds the state of one call to [FindPossiblePaths].
 type pathFinder struct {
 	ClientAndDestinationOptions
-	manifests    *manifest.Set
-	foundPaths   *PossibleProxyChains
-	client       client
-	ignoreRoutes bool
-	out          *branch // receives the paths
+	manifests     *manifest.Set
+	foundPaths    *PossibleProxyChains
+	client        client
+	ignoreRoutes  bool
+	httpOnTCPPort bool    // the client sends HTTP to a port that is declared as TCP
+	out           *branch // receives the paths
 
 	// The remaining fields describe the path so far. To explore an alternative,
 	// copy the finder.
@@ -50,7 +51,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 	}
 	declared, known := set.FindServicePort(f.foundPaths.Destination, f.foundPaths.DestinationPort)
 	asTCP := known && !declared.HTTP && !f.TCP
-	f.TCP = f.TCP || asTCP
+	f.TCP, f.httpOnTCPPort = f.TCP || asTCP, asTCP
 	f.foundPaths.IsPlainTCP = f.TCP
 	f.backend, f.port = f.foundPaths.Destination, f.foundPaths.DestinationPort
 	f.out, f.ignoreRoutes = &branch{}, true

@@ -71,7 +71,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 				t.rejectionReason = m.PeerAuthenticationName +
 					" requires mutual TLS, so the plaintext connection is closed"
 			}
-		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
+		case m.Mode == manifest.MTLSDisable && sidecar && !f.client.keepsIdentity: // HBONE ignores DISABLE.
 			t.plaintext = true
 			f.addNote("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
@@ -98,6 +98,8 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	case f.client.hasSidecar && !f.usesClientSidecar():
 		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
 			"connection has no identity", f.foundPaths.DestinationPort)
+		return true
+	case p.Enforcer == istio.BySidecar && (f.client.hasSidecar || f.client.isGateway) && f.disablesMTLS(w.Namespace):
 		return true
 	case f.backend.Kind != "Workload":
 		s := f.manifests.Service(f.backend)
@@ -135,4 +137,11 @@ func (f *pathFinder) hasOnlySidecars(s *istio.Service) bool {
 		return w.Mode != istio.ModeUnknown &&
 			!slices.Contains(enrolledModes(f.manifests, w, f.DefaultPodMode), istio.HasSidecar)
 	})
+}
+
+// disablesMTLS reports whether the mode of a whole namespace is DISABLE. An Envoy
+// then sends plaintext, even to pods that have another mode.
+func (f *pathFinder) disablesMTLS(namespace string) bool {
+	modes := f.manifests.MTLSModes(&istio.Workload{Namespace: namespace}, 0)
+	return len(modes) == 1 && modes[0].Mode == manifest.MTLSDisable
 }

@@ -220,3 +220,19 @@ func TestCSVHeaderIsNotASkippedLine(t *testing.T) {
 		t.Errorf("replay exited with %d and printed %q, want 0 and no skipped line", code, out)
 	}
 }
+
+// TestMutualTLSModes covers results of istiod that generated meshes revealed.
+func TestMutualTLSModes(t *testing.T) {
+	peer := func(name, spec string) string {
+		return objectYAML("security.istio.io/v1", "PeerAuthentication", name, "", spec)
+	}
+	disable, strict := peer("default", "mtls: {mode: DISABLE}"), peer("default", "mtls: {mode: STRICT}")
+	const check = "check . --for Service/shop/cart --source cluster.local/ns/shop/sa/default"
+	runCommandCases(t, []commandCase{
+		{"the namespace's mode decides what a sidecar sends", filesFromManifests(sidecarMesh(), disable,
+			peer("cart", cartSelector+", mtls: {mode: STRICT}")), check, exitDenied, "requires mutual TLS"},
+		{"a DestinationRule sends plaintext to a STRICT pod", filesFromManifests(sidecarMesh(), strict,
+			istioYAML("DestinationRule", "plain", "host: cart, trafficPolicy: {tls: {mode: DISABLE}}")), check,
+			exitError, "DestinationRule shop/plain"},
+	})
+}
