@@ -134,6 +134,9 @@ func (r *meshReader) checkBackends(route *Route) {
 		case to.GetSubset() != "" && !slices.ContainsFunc(s.Subsets(), isSubset):
 			r.warnf(route.source, "requests for the subset %s of %s fail because no DestinationRule defines it",
 				to.GetSubset(), name)
+		case to.GetSubset() != "" && r.mesh.Service(s.Namespace, s.Name) == nil:
+			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that "+
+				"Service does not use the waypoint", to.GetSubset(), name)
 		}
 	}
 }
