@@ -214,3 +214,16 @@ waypoints:
 		t.Errorf("the Gateway is for revision %q", g.Labels["istio.io/rev"])
 	}
 }
+
+// TestRevisionTag verifies that a tag selects the Gateway's istiod, while the
+// pods connect to the Service of the revision. A tag has no such Service.
+func TestRevisionTag(t *testing.T) {
+	_, objects := mustRender(t, "istio: {revision: 1-27-3, revisionTag: prod}")
+	b := bootstrapFromPod(t, objects.Deployments["shop/waypoint"])
+	if want := "istiod-1-27-3.istio-system.svc:15012"; b.Discovery.Address != want || b.Identity.CSR.Address != want {
+		t.Errorf("the xDS and CA addresses are %s and %s, want %s", b.Discovery.Address, b.Identity.CSR.Address, want)
+	}
+	if got := objects.Gateways["shop/waypoint"].Labels["istio.io/rev"]; got != "prod" {
+		t.Errorf("the Gateway's istio.io/rev label is %q, want prod", got)
+	}
+}

@@ -8,7 +8,7 @@ metadata:
   labels:
     {{- $labels := include "waypoint.labels" (dict "w" . "root" $) | fromYaml }}
     {{- $_ := set $labels "istio.io/waypoint-for" .for }}
-    {{- with $.Values.istio.revision }}{{ $_ := set $labels "istio.io/rev" . }}{{ end }}
+    {{- with $.Values.istio.revisionTag | default $.Values.istio.revision }}{{ $_ := set $labels "istio.io/rev" . }}{{ end }}
     {{- include "waypoint.merge" (list $labels .gatewayLabels) | fromJson | toYaml | nindent 4 }}
   {{- $annotations := dict }}
   {{- with .servesServiceAccount }}{{ $_ := set $annotations "gowaypoint.io/serves-service-account" . }}{{ end }}

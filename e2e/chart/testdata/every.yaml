@@ -14,6 +14,7 @@ waypoints:
     pdb: {enabled: false}
 istio:
   revision: canary
+  revisionTag: prod
   namespace: istio-canary
   discoveryAddress: istiod.example:15012
   caAddress: ca.example:443
