@@ -11,9 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 )
 
 // conformanceFlags holds the flags of "waypoint conformance". They select the
@@ -99,7 +101,7 @@ test could not be completed.`,
 	complete.FlagValues(c, "output", "text", "json", "junit")
 	p.StringVar(&f.istiodAddr, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
 		"use kubectl port-forward)")
-	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
+	p.StringVar(&f.istioNamespace, "istio-namespace", "", "namespace of istiod (default: that of the waypoint's istiod)")
 	c.AddCommand(newConformanceMatrixCommand())
 	p.StringVar(&f.waypointIdentity, "waypoint-identity", "",
 		"SPIFFE identity to expect from the waypoint (default: that "+
@@ -132,7 +134,9 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	}
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
-	cluster := &conformance.KubeCluster{Kubectl: f.cluster.kubectlCommand(), IstioNamespace: f.istioNamespace}
+	cluster := &conformance.KubeCluster{Kubectl: f.cluster.kubectlCommand(), Installation: installation.Options{
+		Namespace: f.namespace, Gateway: f.Gateway[len(f.namespace)+1:], IstioNamespace: f.istioNamespace,
+	}}
 	defer cluster.Close()
 	plan, err := f.buildRequestPlan(ctx, cmd, cluster)
 	if err != nil {
@@ -215,6 +219,11 @@ func (f *conformanceFlags) buildRequestPlan(
 		if readErr != nil {
 			return nil, readErr
 		}
+		var versionErr error
+		f.Version, versionErr = istio.ParseVersion(cluster.Istio(ctx).Version)
+		if err := cmp.Or(cluster.Istio(ctx).VersionErr, versionErr); err != nil {
+			notes = append(notes, fmt.Sprintf("%v; expecting the decisions of Istio %s", err, f.Version))
+		}
 		for _, n := range notes {
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", n)
 		}
@@ -262,8 +271,9 @@ func (f *conformanceFlags) newClient(
 		c.Issuer, err = conformance.LoadFileIssuer(f.caCertFile, f.caKeyFile)
 		return c, err
 	}
+	mesh := cluster.Istio(ctx)
 	istiod := &conformance.IstiodIssuer{
-		ServerName: "istiod." + f.istioNamespace + ".svc",
+		ServerName: mesh.Service() + "." + mesh.Namespace + ".svc",
 		CreateToken: func(namespace, account string) (string, error) {
 			return cluster.CreateToken(ctx, namespace, account)
 		},
@@ -273,7 +283,7 @@ func (f *conformanceFlags) newClient(
 	}
 	c.Issuer, istiod.Address = istiod, f.istiodAddr
 	if istiod.Address == "" {
-		istiod.Address, err = cluster.ForwardPort(ctx, f.istioNamespace, "service/istiod", 15012)
+		istiod.Address, err = cluster.ForwardPort(ctx, mesh.Namespace, "service/"+mesh.Service(), 15012)
 	}
 	return c, err
 }

@@ -21,6 +21,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"kind ", "the same"},
 	{"waypoint conformance ", "the same"},
 	{"waypoint apply ", "the same"},
+	{"waypoint preflight ", "the same"},
 	{"waypoint status ", "the same"},
 	{"waypoint top ", "the same"},
 	{"waypoint tap ", "the same"},

@@ -1,10 +1,13 @@
 package cli
 
 import (
-	"encoding/json"
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,72 +16,125 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 )
 
-func preflightCommand(extensions []extend.Extension) *cobra.Command {
-	var output string
-	var strict bool
-	var files []string
-	c := &cobra.Command{
-		Use:   "preflight [FILE]",
-		Short: "Check whether an Envoy waypoint can be migrated to gowaypoint",
-		Long: `Read the config_dump of an Envoy waypoint from a file or standard input, and report
-for each service which settings gowaypoint would handle differently. A setting
-either "differs" (traffic keeps flowing, but behaves differently) or "fails
-closed" (gowaypoint rejects the affected traffic). Each finding names the resource
-that configures the setting and the action to take.
+// preflightFlags holds the flags of "waypoint preflight".
+type preflightFlags struct {
+	preflight.ClusterOptions
+	output        string
+	files         []string
+	allNamespaces bool
+	cluster       clusterFlags
+}
 
-Exit codes: 0 if nothing fails closed, 1 if something does (or, with --strict, if
-anything differs), 2 if the input cannot be read.`,
-		Example: `  istioctl proxy-config all deploy/waypoint -n shop -o json | waypoint preflight
+func preflightCommand(extensions []extend.Extension) *cobra.Command {
+	f := &preflightFlags{}
+	f.Extensions = extensions
+	c := &cobra.Command{
+		Use:   "preflight [-n NAMESPACE [GATEWAY] | -A | FILE]",
+		Short: "Check whether an Envoy waypoint can be migrated to gowaypoint",
+		Long: `Report for each service of an Envoy waypoint which settings gowaypoint would
+handle differently. A setting either "differs" (traffic keeps flowing, but behaves
+differently), "fails closed" (gowaypoint rejects the affected traffic) or "blocks
+the switch" (istiod would send different filters). Each finding names the resource
+that configures the setting and the action to take. What the configuration cannot
+show, such as a redacted secret, is "not checked".
+
+With -n or -A, the command reads the waypoints and their EnvoyFilters with kubectl.
+It lists which waypoints can switch, and the command to run. You need permission
+to forward ports to their pods, or to run commands in them. Otherwise, it reads one
+config_dump from a file or standard input.
+
+Exit codes: 0 if the switch is possible; 1 if a setting fails closed or blocks the
+switch (or, with --strict, differs); 2 if the input or a waypoint cannot be read.`,
+		Example: `  waypoint preflight -n shop
+  waypoint preflight -A --image registry.example/gowaypoint/waypoint:0.1.0
+  istioctl proxy-config all deploy/waypoint -n shop -o json | waypoint preflight
   waypoint preflight --strict envoy.json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if output != "" && output != "json" {
-				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
+			if f.output != "" && f.output != "text" && f.output != "json" {
+				return usageError{fmt.Errorf("invalid --output %q: must be text or json", f.output)}
 			}
-			if files = append(files, args...); len(files) > 1 {
-				return usageError{
-					fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files)),
-				}
+			selectors := []string{"namespace", "context", "kubeconfig", "kubectl"}
+			if f.allNamespaces || slices.ContainsFunc(selectors, cmd.Flags().Changed) {
+				return f.checkCluster(cmd, strings.Join(args, ""))
 			}
-			r, err := checkConfigDump(cmd.InOrStdin(), files, extensions)
-			if err != nil {
-				return usageError{err}
-			}
-			out := cmd.OutOrStdout()
-			if output == "json" {
-				e := json.NewEncoder(out)
-				e.SetIndent("", "  ")
-				err = e.Encode(r)
-			} else {
-				_, err = io.WriteString(out, r.Text())
-			}
-			if _, differ, failClosed := r.ServiceCounts(); err == nil && (failClosed > 0 || strict && differ > 0) {
-				return silentExitError(1)
-			}
-			return err
+			return f.checkFile(cmd, append(f.files, args...))
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
-	complete.FlagValues(c, "output", "json")
-	c.Flags().StringArrayVarP(&files, "filename", "f", nil,
+	flags := c.Flags()
+	flags.StringVarP(&f.output, "output", "o", "", "output format: text or json (default: text)")
+	complete.FlagValues(c, "output", "text", "json")
+	flags.StringArrayVarP(&f.files, "filename", "f", nil,
 		`config_dump file, instead of the FILE argument; "-" is standard input`)
-	c.Flags().BoolVar(&strict, "strict", false, "also exit with code 1 if a setting differs")
+	flags.BoolVar(&f.Strict, "strict", false, "also exit with code 1 if a setting differs")
+	flags.StringVarP(&f.Namespace, "namespace", "n", "", "check the waypoints of this namespace, or only GATEWAY")
+	flags.BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "check the waypoints of all namespaces")
+	flags.StringVar(&f.Image, "image", "IMAGE", "gowaypoint image to put in the printed commands")
+	f.cluster.register(c)
 	return c
 }
 
-func checkConfigDump(in io.Reader, args []string, extensions []extend.Extension) (*preflight.Result, error) {
-	name := "standard input"
-	if len(args) > 0 && args[0] != "-" {
-		f, err := os.Open(args[0])
+func (f *preflightFlags) checkCluster(cmd *cobra.Command, gateway string) error {
+	switch {
+	case len(f.files) > 0:
+		return usageError{errors.New("--filename cannot be combined with -n, -A or kubectl flags")}
+	case f.allNamespaces && (gateway != "" || f.Namespace != ""):
+		return usageError{errors.New("--all-namespaces cannot be combined with -n or GATEWAY")}
+	case cmd.Flags().Changed("image") && !strings.Contains(f.Image, "/"):
+		return usageError{fmt.Errorf("invalid --image %q: must contain a slash, or Istio ignores it", f.Image)}
+	}
+	if !f.allNamespaces {
+		f.Namespace = cmp.Or(f.Namespace, "default") // as for the other commands
+	}
+	f.Kubectl = f.cluster.kubectlCommand()
+	f.Gateway = gateway
+	r, err := preflight.CheckCluster(cmd.Context(), f.ClusterOptions)
+	if err != nil {
+		return usageError{err}
+	}
+	switch err := f.print(cmd, r); {
+	case err != nil:
+		return err
+	case r.Has(preflight.CannotSwitch):
+		return silentExitError(1)
+	case r.Has(preflight.NotChecked):
+		return silentExitError(2)
+	}
+	return nil
+}
+
+func (f *preflightFlags) checkFile(cmd *cobra.Command, files []string) error {
+	if len(files) > 1 {
+		return usageError{fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files))}
+	}
+	in, name := cmd.InOrStdin(), "standard input"
+	if len(files) > 0 && files[0] != "-" {
+		file, err := os.Open(files[0])
 		if err != nil {
-			return nil, err
+			return usageError{err}
 		}
-		defer func() { _ = f.Close() }() // opened read-only
-		in, name = f, args[0]
+		defer func() { _ = file.Close() }() // opened read-only
+		in, name = file, files[0]
 	}
 	d, err := preflight.ReadConfigDump(in)
 	if err != nil {
-		return nil, fmt.Errorf("%s %w", name, err)
+		return usageError{fmt.Errorf("%s %w", name, err)}
 	}
-	return preflight.Check(d, extensions)
+	r, err := preflight.Check(d, f.Extensions)
+	if err != nil {
+		return usageError{err}
+	}
+	err = f.print(cmd, r)
+	if err == nil && r.Obstacle(f.Strict) != nil {
+		return silentExitError(1)
+	}
+	return err
+}
+
+func (f *preflightFlags) print(cmd *cobra.Command, report interface{ Text() string }) error {
+	if f.output == "json" {
+		return printJSON(cmd, report)
+	}
+	_, err := io.WriteString(cmd.OutOrStdout(), report.Text())
+	return err
 }

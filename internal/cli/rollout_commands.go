@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 )
 
@@ -75,11 +76,16 @@ func (f *rolloutFlags) runSteps(
 	return rollout.RunKubectlSteps(c.Context(), k, steps, out, c.ErrOrStderr())
 }
 
-func (f *rolloutFlags) fetchNamespaceSnapshot(ctx context.Context) (*rollout.NamespaceSnapshot, error) {
+// fetchNamespaceSnapshot reads the namespace of the named waypoint. An empty
+// revision selects the istiod that serves the namespace's waypoints.
+func (f *rolloutFlags) fetchNamespaceSnapshot(
+	ctx context.Context, gateway, revision string,
+) (*rollout.NamespaceSnapshot, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
 	}
-	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(), f.namespace)
+	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(),
+		installation.Options{Namespace: f.namespace, Gateway: gateway, Revision: revision})
 	if err == nil {
 		state.PodWaitTimeout = f.timeout
 	}
@@ -117,7 +123,7 @@ and stops, unless you pass --force.`,
 			if o.TrafficPercent, err = parsePercent(canary); err != nil {
 				return usageError{err}
 			}
-			state, err := f.fetchNamespaceSnapshot(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context(), o.GatewayName(), o.IstiodRevision)
 			if err != nil {
 				return err
 			}
@@ -153,8 +159,7 @@ func newCanaryCommand() *cobra.Command {
 		Long: `Set the percentage of connections sent to the waypoint created by "waypoint
 apply". The remaining connections use the Services' previous waypoint. Use 100%
 to complete the rollout, or 0% to roll back at any stage. Percentages in between
-require Istio 1.32; earlier versions ignore the canary label. Traffic moves only to
-a waypoint with ready pods.
+require Istio 1.31 or later. Traffic moves only to a waypoint with ready pods.
 
 By default, the command only prints the kubectl commands. Add --yes to run them.
 If the change would leave a policy unenforced, the command lists those policies
@@ -169,7 +174,7 @@ and stops, unless you pass --force.`,
 			if o.WorkloadServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
-			state, err := f.fetchNamespaceSnapshot(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context(), o.GatewayName(), "")
 			if err != nil {
 				return err
 			}
@@ -210,7 +215,7 @@ and stops, unless you pass --force.`,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			state, err := f.fetchNamespaceSnapshot(c.Context())
+			state, err := f.fetchNamespaceSnapshot(c.Context(), args[0], "")
 			if err != nil {
 				return err
 			}

@@ -33,7 +33,8 @@ waypoint, or to "waypoint". The checks are:
   istiod         each replica is connected to istiod
   configuration  no replica has rejected configuration
   traffic        the replicas have handled requests (only a warning)
-  policy         istiod has accepted the policies
+  policy         istiod has accepted the policies, and no EnvoyFilter is skipped
+                 because of its proxyVersion
 
 Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. The
 JSON output has the keys "namespace", "gateway", "ok" and "checks". Each check has

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -15,10 +16,20 @@ import (
 // runs Istio.
 type KubeCluster struct {
 	Kubectl kubectl.Command
-	// IstioNamespace is the namespace of istiod, usually istio-system.
-	IstioNamespace string
+	// Installation selects the waypoint and, optionally, istiod's namespace.
+	Installation installation.Options
 
+	istio        *installation.Istio
 	portForwards []*kubectl.PortForward
+}
+
+// Istio returns the installation that serves the waypoint. Only the first call
+// accesses the cluster.
+func (c *KubeCluster) Istio(ctx context.Context) *installation.Istio {
+	if c.istio == nil {
+		c.istio = installation.Discover(ctx, c.Kubectl, c.Installation)
+	}
+	return c.istio
 }
 
 // ForwardPort forwards a local port to a port of target until Close is called,
@@ -87,11 +98,13 @@ func (c *KubeCluster) ReadPolicyObjects(
 		}
 	}
 	objects = append(objects, b)
-	if b, err = c.Kubectl.Run(ctx, "", "get", "configmap", "istio", "-n", c.IstioNamespace, "-o", "json"); err != nil {
-		notes = append(notes,
-			"cannot read the mesh configuration (ConfigMap "+c.IstioNamespace+"/istio); assuming Istio's defaults")
+	if istio := c.Istio(ctx); istio.MeshErr != nil {
+		notes = append(notes, fmt.Sprintf("%v; assuming the root namespace %s and the trust domain %s", istio.MeshErr,
+			istio.RootNamespace, istio.TrustDomain))
+		objects = append(objects, fmt.Appendf(nil, `{"rootNamespace": %q, "trustDomain": %q}`, istio.RootNamespace,
+			istio.TrustDomain))
 	} else {
-		objects = append(objects, b)
+		objects = append(objects, istio.MeshConfigMap)
 	}
 	return objects, notes, nil
 }

@@ -27,6 +27,8 @@ type Options struct {
 	// Services lists the Services to test, as Service/<namespace>/<name>. If
 	// empty, all Services that use the waypoint and have a policy are tested.
 	Services []string
+	// Version is the release of istiod. The default is the newest.
+	Version istio.Version
 	// SourceIP is the client address that the waypoint sees.
 	SourceIP netip.Addr
 
@@ -113,7 +115,7 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 		if service.Kind == "Gateway" || len(o.Services) > 0 && !slices.Contains(o.Services, name) {
 			continue
 		}
-		target, err := waypointTarget(set, name, o.Gateway)
+		target, err := waypointTarget(set, name, o.Gateway, o.Version)
 		if err != nil {
 			return nil, err
 		}
@@ -149,9 +151,9 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 // It returns nil if requests to the Service do not pass through that waypoint.
 // If the manifests do not show which waypoint the Service uses, gateway is
 // assumed.
-func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
+func waypointTarget(set *manifest.Set, name, gateway string, version istio.Version) (*manifest.Target, error) {
 	o := proxypath.ClientAndDestinationOptions{
-		TargetOptions: manifest.TargetOptions{TargetName: name}, SkipTargetNameCheck: true,
+		TargetOptions: manifest.TargetOptions{TargetName: name, Version: version}, SkipTargetNameCheck: true,
 	}
 	plan, err := proxypath.FindPossiblePaths(set, o)
 	if err != nil {

@@ -49,8 +49,8 @@ func checkDump(t *testing.T, text string) *Result {
 
 func checkServiceCounts(t *testing.T, r *Result, want [3]int) {
 	t.Helper()
-	if same, differ, failClosed := r.ServiceCounts(); [3]int{same, differ, failClosed} != want {
-		t.Errorf("counts = %v, want %v:\n%s", [3]int{same, differ, failClosed}, want, r.Text())
+	if c := r.Counts(); [3]int{c.Unchanged, c.Differ, c.FailClosed} != want {
+		t.Errorf("Counts() = %+v, want %v:\n%s", c, want, r.Text())
 	}
 }
 
@@ -106,6 +106,7 @@ func TestReadAcceptsSavedFormats(t *testing.T) {
 func TestReadConfigDumpRejectsInvalidInput(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"configs": []}`: "contains no listeners",
+		" \n":             "is empty",
 		`{"configs": [`:   "is not an Envoy config_dump",
 		"a: [":            "is not valid JSON or YAML",
 		dumpJSON([]string{clusterJSON("cart", `, "connect_timeout": true`)}, nil): "is not a valid Envoy config_dump",
@@ -129,7 +130,7 @@ func TestSharedFindingAppliesToEveryService(t *testing.T) {
 func TestTextGroupsServices(t *testing.T) {
 	r := &Result{}
 	for _, host := range []string{"a\x1b", "b", "c", "d", "e"} {
-		r.Services = append(r.Services, ServiceCompatibility{host, []IncompatibleSetting{{Setting: "two\nlines", ImpactDescription: "ignored"}}})
+		r.Services = append(r.Services, ServiceCompatibility{Host: host, Findings: []IncompatibleSetting{{Setting: "two\nlines", ImpactDescription: "ignored"}}})
 	}
 	const want = `a , b, c, and 2 more
   differs: two lines: ignored

@@ -9,129 +9,197 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A Result describes how gowaypoint would serve the services of an Envoy
-// waypoint.
-type Result struct {
-	// Services lists all services of the waypoint, sorted by host name.
-	// Findings that apply to every service are in an entry whose Host is "".
-	Services []ServiceCompatibility `json:"services"`
-	// HarmlessDifferencesFromEnvoy lists the harmless differences.
-	HarmlessDifferencesFromEnvoy []HarmlessDifferenceFromEnvoy `json:"remarks,omitempty"`
-}
-
-// A HarmlessDifferenceFromEnvoy describes a harmless difference from Envoy, and
-// how many parts of the configuration it applies to.
-type HarmlessDifferenceFromEnvoy struct {
-	Description     string `json:"text"`
-	OccurrenceCount int    `json:"parts"`
-	// ExampleConfigName names one of the affected parts of the configuration.
-	ExampleConfigName string `json:"part"`
-}
-
-// A ServiceCompatibility holds the compatibility findings for one service that
-// the waypoint serves. If there are no findings, gowaypoint would handle the
-// service's traffic as Envoy does.
-type ServiceCompatibility struct {
-	Host     string                `json:"host"`
-	Findings []IncompatibleSetting `json:"findings,omitempty"`
-}
-
-// An IncompatibleSetting is a setting that would not work as it does in Envoy.
-type IncompatibleSetting struct {
-	// FailsClosed is true if the requests that the setting applies to would be
-	// rejected. Otherwise they are served, with a noticeable difference.
-	FailsClosed bool `json:"refused"`
-	// Setting names the field or resource, and Effect describes how gowaypoint
-	// would treat it.
-	Setting           string `json:"what"`
-	ImpactDescription string `json:"why"`
-	// SourceKubeObjects names the Kubernetes objects that configure the
-	// setting, or only their kind if their names are unknown.
-	SourceKubeObjects []string `json:"asked,omitempty"`
-}
-
 // Check compiles the configuration in d as a gowaypoint binary with the given
 // extensions would, and returns the differences from Envoy.
 func Check(d *ConfigDump, extensions []extend.Extension) (*Result, error) {
-	report, findings, err := waypoint.DryRun(waypoint.Config{
+	return check(d, extensions, d.versionChange())
+}
+
+func check(d *ConfigDump, extensions []extend.Extension, version *versionChange) (*Result, error) {
+	report, fields, err := waypoint.DryRun(waypoint.Config{
 		Node: d.Node, Compressors: brotli.CompressorsByConfigType(), Extensions: extensions,
 	}, d.Resources)
 	if err != nil {
 		return nil, err
 	}
-	services := map[string][]IncompatibleSetting{}
+	c := &checker{dump: d, services: map[string]*ServiceCompatibility{}}
 	for _, names := range []config.ResourceSet{d.Resources.Clusters, d.chainNames()} {
 		for name := range names {
-			if h := serviceHost(name); h != "" {
-				services[h] = nil
+			if serviceHost(name) != "" {
+				c.service(name)
 			}
 		}
 	}
-	add := func(name string, f IncompatibleSetting) {
-		h := serviceHost(name)
-		if !slices.ContainsFunc(services[h], func(g IncompatibleSetting) bool {
-			return g.Setting == f.Setting && g.ImpactDescription == f.ImpactDescription &&
-				slices.Equal(g.SourceKubeObjects, f.SourceKubeObjects)
-		}) {
-			services[h] = append(services[h], f)
-		}
+	r := &Result{}
+	c.addUnsupported(report, fields)
+	r.Remarks = c.addNotes(report.Notes)
+	c.addInspections(version)
+	c.addProxyConfig()
+	for _, f := range version.findings() {
+		c.add("", f)
 	}
+	for _, reason := range d.rejections {
+		c.add("", IncompatibleSetting{
+			Setting:           "a listener update that Envoy has rejected",
+			ImpactDescription: "gowaypoint would receive it instead of the version that Envoy serves: " + reason,
+			Action:            "fix the configuration until istioctl proxy-status shows no error",
+		})
+	}
+	for _, text := range d.unknownFieldErrors {
+		c.add("", IncompatibleSetting{Setting: "Envoy is newer than this gowaypoint version", ImpactDescription: text})
+	}
+	for _, host := range slices.Sorted(maps.Keys(c.services)) {
+		s := c.services[host]
+		slices.SortStableFunc(s.Findings, func(a, b IncompatibleSetting) int { return b.severity() - a.severity() })
+		r.Services = append(r.Services, *s)
+	}
+	if version.isUncertain() {
+		r.NotChecked = append(r.NotChecked, "EnvoyFilters that are limited to a proxyVersion: "+version.unread)
+	}
+	r.NotChecked = append(r.NotChecked, "differences that depend on the traffic or on a backend, such as malformed "+
+		"requests, old TLS certificates and changes to open connections: a dump cannot show them")
+	return r, nil
+}
+
+// A checker collects the findings for each service of a dump.
+type checker struct {
+	dump     *ConfigDump
+	services map[string]*ServiceCompatibility // by host
+}
+
+// service returns the entry of the service that the named cluster or filter
+// chain belongs to.
+func (c *checker) service(name string) *ServiceCompatibility {
+	host := serviceHost(name)
+	if c.services[host] == nil {
+		c.services[host] = &ServiceCompatibility{Host: host}
+	}
+	return c.services[host]
+}
+
+// add records f for the named cluster or filter chain, unless its service
+// already has that finding.
+func (c *checker) add(name string, f IncompatibleSetting) {
+	s := c.service(name)
+	if !slices.ContainsFunc(s.Findings, func(g IncompatibleSetting) bool {
+		return g.Setting == f.Setting && g.ImpactDescription == f.ImpactDescription &&
+			slices.Equal(g.SourceKubeObjects, f.SourceKubeObjects)
+	}) {
+		s.Findings = append(s.Findings, f)
+	}
+}
+
+// addUnsupported records the unsupported fields and the parts that fail closed.
+func (c *checker) addUnsupported(report *config.UnsupportedConfigReport, fields []config.UnsupportedFieldOccurrence) {
+	sources := c.dump.sourceObjectsByXDSResource
 	failsClosed := map[xdsResourceOrFilterChainID]bool{}
-	for _, f := range findings {
+	for _, f := range fields {
 		if f.Class > xdsfields.IgnoredWithoutEffect {
 			p := xdsResourceOrFilterChainID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
-			add(cmp.Or(f.FilterChainName, f.Name), IncompatibleSetting{
+			c.add(cmp.Or(f.FilterChainName, f.Name), IncompatibleSetting{
 				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, ImpactDescription: f.Reason,
-				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, d.sourceObjectsByXDSResource[p]),
+				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, sources[p]),
 			})
 		}
 	}
 	for _, r := range report.UnappliedResources {
-		chain := ""
-		if _, name, ok := strings.Cut(r.Resource, ", filter chain "); ok {
-			chain = name
-		}
+		_, chain, _ := strings.Cut(r.Resource, chainSeparator)
 		// Not already reported for one of its fields.
 		if p := (xdsResourceOrFilterChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
-			add(cmp.Or(chain, r.Name), IncompatibleSetting{
-				FailsClosed: true, Setting: r.Resource, ImpactDescription: r.Reason,
-				SourceKubeObjects: d.sourceObjectsByXDSResource[p],
+			c.add(cmp.Or(chain, r.Name), IncompatibleSetting{
+				FailsClosed: true, Setting: r.Resource, ImpactDescription: r.Reason, SourceKubeObjects: sources[p],
 			})
 		}
 	}
-	r := &Result{}
-	for _, n := range report.Notes {
-		if i := slices.IndexFunc(r.HarmlessDifferencesFromEnvoy,
-			func(m HarmlessDifferenceFromEnvoy) bool { return m.Description == n.Text }); i >= 0 {
-			r.HarmlessDifferencesFromEnvoy[i].OccurrenceCount++
-			continue
-		}
-		r.HarmlessDifferencesFromEnvoy = append(r.HarmlessDifferencesFromEnvoy,
-			HarmlessDifferenceFromEnvoy{n.Text, 1, n.ResourceKindAndName})
-	}
-	for _, text := range d.unknownFieldErrors {
-		add("", IncompatibleSetting{Setting: "Envoy is newer than this gowaypoint version", ImpactDescription: text})
-	}
-	for _, h := range slices.Sorted(maps.Keys(services)) {
-		slices.SortStableFunc(services[h], func(a, b IncompatibleSetting) int {
-			return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed)
-		})
-		r.Services = append(r.Services, ServiceCompatibility{h, services[h]})
-	}
-	return r, nil
 }
 
-func boolToInt(failsClosed bool) int {
-	if failsClosed {
-		return 1
+// chainSeparator precedes the name of a filter chain in the compiler's report.
+const chainSeparator = ", filter chain "
+
+// addNotes records the compiler's notes as differences, and returns them
+// grouped by text.
+func (c *checker) addNotes(notes []config.IgnoredSettingWarning) (remarks []Remark) {
+	index := map[string]int{}
+	for _, n := range notes {
+		if _, seen := index[n.Text]; !seen {
+			index[n.Text] = len(remarks)
+			remarks = append(remarks, Remark{Text: n.Text, Example: n.ResourceKindAndName})
+		}
+		remarks[index[n.Text]].Count++
+		if isSameAsEnvoy(n.Text) {
+			continue
+		}
+		_, name, inChain := strings.Cut(n.ResourceKindAndName, chainSeparator)
+		if !inChain {
+			_, name, _ = strings.Cut(n.ResourceKindAndName, " ")
+		}
+		setting, effect, _ := strings.Cut(n.Text, ": ")
+		c.add(name, IncompatibleSetting{Setting: setting, ImpactDescription: effect})
 	}
-	return 0
+	return remarks
+}
+
+// isSameAsEnvoy reports whether a note is about a setting that has no effect in
+// Envoy either.
+func isSameAsEnvoy(note string) bool {
+	return strings.Contains(note, "as in Envoy") || strings.HasSuffix(note, ": disabled")
+}
+
+// addInspections records what the compiler cannot report: deliberate
+// differences, content that the dump lacks, and filters that may depend on the
+// reported version.
+func (c *checker) addInspections(version *versionChange) {
+	ids := slices.SortedFunc(maps.Keys(c.dump.parts), func(a, b xdsResourceOrFilterChainID) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.filterChainName, b.filterChainName))
+	})
+	for _, id := range ids {
+		name := cmp.Or(id.filterChainName, id.name)
+		in := inspect(c.dump.decodePart(id), c.dump.sourceObjectsByXDSResource[id])
+		for _, f := range in.differences {
+			c.add(name, f)
+		}
+		for _, text := range in.notChecked {
+			if s := c.service(name); !slices.Contains(s.NotChecked, text) {
+				s.NotChecked = append(s.NotChecked, text)
+			}
+		}
+		if version.isUncertain() && version.from != "" {
+			for _, filter := range in.patchedFilters {
+				c.add(name, version.patchedFilterFinding(filter))
+			}
+		}
+	}
+}
+
+// addProxyConfig records the unsupported settings that are not part of xDS.
+func (c *checker) addProxyConfig() {
+	proxyConfig := c.dump.Node.GetMetadata().GetFields()["PROXY_CONFIG"]
+	if proxyConfig == nil {
+		return
+	}
+	var reports []bootstrap.SettingReport
+	text, err := proxyConfig.MarshalJSON()
+	if err == nil {
+		reports, err = bootstrap.CheckProxyConfig(text)
+	}
+	sources := []string{"MeshConfig.defaultConfig, a ProxyConfig or the annotation proxy.istio.io/config"}
+	if err != nil {
+		c.add("", IncompatibleSetting{Setting: "ProxyConfig", ImpactDescription: err.Error(), SourceKubeObjects: sources})
+	}
+	slices.SortFunc(reports, func(a, b bootstrap.SettingReport) int { return cmp.Compare(a.Setting, b.Setting) })
+	for _, r := range reports {
+		// Istio's agent fills in some messages with empty values.
+		if r.ShouldLogAsWarning && r.Value != "{}" {
+			c.add("", IncompatibleSetting{Setting: r.Setting, ImpactDescription: r.Reason, SourceKubeObjects: sources})
+		}
+	}
 }
 
 // chainNames returns the set of all filter chain names in d.
@@ -177,6 +245,7 @@ var kubeKindsByXDSMessage = []struct{ message, kind string }{
 	{"envoy.extensions.access_loggers.", "Telemetry"},
 	{"envoy.config.route.", "VirtualService"},
 	{"envoy.config.cluster.", "DestinationRule"},
+	{"envoy.extensions.clusters.", "ServiceEntry"},
 	{"envoy.extensions.load_balancing_policies.", "DestinationRule"},
 	{"envoy.extensions.upstreams.", "DestinationRule"},
 	{"envoy.extensions.transport_sockets.", "DestinationRule"},

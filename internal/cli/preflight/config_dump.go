@@ -36,6 +36,13 @@ type ConfigDump struct {
 	// sourceObjectsByXDSResource lists the user's Kubernetes objects that
 	// istiod names in each resource or filter chain.
 	sourceObjectsByXDSResource map[xdsResourceOrFilterChainID][]string
+	// parts holds the JSON of each filter chain and cluster, and extensions
+	// holds that of each filter that is a separate resource.
+	parts      map[xdsResourceOrFilterChainID]json.RawMessage
+	extensions map[string]json.RawMessage
+	// rejections has Envoy's reason for each listener whose newest version it
+	// has rejected.
+	rejections []string
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
@@ -55,6 +62,10 @@ type dumpSection struct {
 	Listeners []struct {
 		Active  listenerState `json:"active_state"`
 		Warming listenerState `json:"warming_state"`
+		Error   struct {
+			Listener json.RawMessage `json:"failed_configuration"`
+			Details  string          `json:"details"`
+		} `json:"error_state"`
 	} `json:"dynamic_listeners"`
 	Clusters               []configDumpClusterEntry `json:"dynamic_active_clusters"`
 	WarmingClusters        []configDumpClusterEntry `json:"dynamic_warming_clusters"`
@@ -81,6 +92,8 @@ type configDumpClusterEntry struct {
 // compiled configuration does not depend on the ID.
 const defaultNodeID = "waypoint~127.0.0.1~waypoint.default~default.svc.cluster.local"
 
+const expectedInput = `expected a waypoint's config_dump, as printed by "istioctl proxy-config all POD -o json"`
+
 // ReadConfigDump parses a config_dump in JSON or YAML, as produced by Envoy's
 // admin port or by "istioctl proxy-config all".
 func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
@@ -94,7 +107,10 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	if data, err = manifest.DecodeText(data); err != nil {
 		return nil, err
 	}
-	if data = bytes.TrimSpace(data); len(data) > 0 && data[0] != '{' {
+	if data = bytes.TrimSpace(data); len(data) == 0 {
+		return nil, errors.New("is empty; " + expectedInput)
+	}
+	if data[0] != '{' {
 		if data, err = yaml.YAMLToJSON(data); err != nil {
 			return nil, fmt.Errorf("is not valid JSON or YAML: %w", err)
 		}
@@ -105,7 +121,12 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
 	}
-	d := &ConfigDump{Node: &corev3.Node{}, sourceObjectsByXDSResource: map[xdsResourceOrFilterChainID][]string{}}
+	d := &ConfigDump{
+		Node:                       &corev3.Node{},
+		sourceObjectsByXDSResource: map[xdsResourceOrFilterChainID][]string{},
+		parts:                      map[xdsResourceOrFilterChainID]json.RawMessage{},
+		extensions:                 map[string]json.RawMessage{},
+	}
 	for i := range all.Configs {
 		if err := d.readSection(&all.Configs[i]); err != nil {
 			return nil, err
@@ -115,8 +136,7 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 		d.Node.Id = defaultNodeID
 	}
 	if len(d.Resources.Listeners) == 0 {
-		return nil, errors.New("contains no listeners from istiod; expected a waypoint's config_dump, as printed by " +
-			"\"istioctl proxy-config all POD -o json\"")
+		return nil, errors.New("contains no listeners from istiod; " + expectedInput)
 	}
 	return d, nil
 }
@@ -128,8 +148,17 @@ func (d *ConfigDump) readSection(s *dumpSection) error {
 		return d.decodeMessage(s.Bootstrap.Node, d.Node)
 	case "ListenersConfigDump":
 		for _, l := range s.Listeners {
-			errs = append(errs, d.addResource(config.TypeListener, l.Active.Listener),
-				d.addResource(config.TypeListener, l.Warming.Listener)) // warming replaces active
+			// gowaypoint would receive the newest version, even if Envoy has
+			// rejected it and serves an older one.
+			newest := l.Active.Listener
+			if len(l.Warming.Listener) > 0 {
+				newest = l.Warming.Listener
+			}
+			if len(l.Error.Listener) > 0 {
+				newest = l.Error.Listener
+				d.rejections = append(d.rejections, l.Error.Details)
+			}
+			errs = append(errs, d.addResource(config.TypeListener, newest))
 		}
 	case "ClustersConfigDump":
 		for _, c := range slices.Concat(s.Clusters, s.WarmingClusters) { // warming replaces active
@@ -151,14 +180,17 @@ func (d *ConfigDump) readSection(s *dumpSection) error {
 	return errors.Join(errs...)
 }
 
-// addResource decodes raw and adds the resource to d. It ignores an empty raw,
-// which is the case for a listener that has no active or no warming state.
+// addResource decodes raw and adds the resource to d. It ignores an empty raw.
 func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	if len(raw) == 0 {
 		return nil
 	}
+	valid, err := fillInMissing(raw)
+	if err != nil {
+		return err
+	}
 	m := config.NewProtoForTypeURL(typeURL)
-	if err := d.decodeMessage(raw, m); err != nil {
+	if err := d.decodeMessage(valid, m); err != nil {
 		return err
 	}
 	wire, err := proto.Marshal(m)
@@ -167,7 +199,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	}
 	name := resourceName(m)
 	d.Resources.ByType(typeURL, true)[name] = config.Resource{Serialized: wire}
-	d.recordSourcesOfXDSResource(typeURL, name, raw)
+	d.recordParts(typeURL, name, raw)
 	return nil
 }
 
@@ -221,32 +253,17 @@ func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) erro
 // stripUnknownTypes returns the JSON raw with the contents of unknown protobuf
 // messages removed. Only the "@type" field of such a message is kept.
 func stripUnknownTypes(raw []byte) ([]byte, error) {
-	var tree any
-	decoder := json.NewDecoder(bytes.NewReader(raw))
-	decoder.UseNumber()
-	if err := decoder.Decode(&tree); err != nil {
+	tree, err := decodeTree(raw)
+	if err != nil {
 		return nil, err
 	}
-	var walk func(any)
-	walk = func(v any) {
-		switch v := v.(type) {
-		case []any:
-			for _, e := range v {
-				walk(e)
-			}
-		case map[string]any:
-			url, typed := v["@type"].(string)
-			if _, err := protoregistry.GlobalTypes.FindMessageByURL(url); typed && err != nil {
-				clear(v)
-				v["@type"] = url
-				return
-			}
-			for _, e := range v {
-				walk(e)
-			}
+	walk(tree, func(o object) {
+		url, typed := o["@type"].(string)
+		if _, err := protoregistry.GlobalTypes.FindMessageByURL(url); typed && err != nil {
+			clear(o)
+			o["@type"] = url
 		}
-	}
-	walk(tree)
+	})
 	return json.Marshal(tree)
 }
 
@@ -264,14 +281,24 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 	return t, err
 }
 
-// recordSourcesOfXDSResource records the Kubernetes objects from which a
-// resource was generated. For a listener, it records them per filter chain.
-func (d *ConfigDump) recordSourcesOfXDSResource(typeURL, name string, raw json.RawMessage) {
+// recordParts records the JSON of a resource and the Kubernetes objects from
+// which it was generated. For a listener, it records them per filter chain.
+func (d *ConfigDump) recordParts(typeURL, name string, raw json.RawMessage) {
+	record := func(chain string, raw json.RawMessage) {
+		id := xdsResourceOrFilterChainID{typeURL, name, chain}
+		d.sourceObjectsByXDSResource[id] = findSourceKubeObjects(raw)
+		if typeURL == config.TypeListener || typeURL == config.TypeCluster {
+			d.parts[id] = raw
+		}
+	}
+	if typeURL == config.TypeExtension {
+		d.extensions[name] = raw
+	}
 	var l struct {
 		Chains []json.RawMessage `json:"filter_chains"`
 	}
 	if typeURL != config.TypeListener || json.Unmarshal(raw, &l) != nil {
-		d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{typeURL, name, ""}] = findSourceKubeObjects(raw)
+		record("", raw)
 		return
 	}
 	for _, c := range l.Chains {
@@ -279,11 +306,26 @@ func (d *ConfigDump) recordSourcesOfXDSResource(typeURL, name string, raw json.R
 			Name string `json:"name"`
 		}
 		if json.Unmarshal(c, &named) == nil {
-			d.sourceObjectsByXDSResource[xdsResourceOrFilterChainID{
-				typeURL, name, named.Name,
-			}] = findSourceKubeObjects(c)
+			record(named.Name, c)
 		}
 	}
+}
+
+// decodePart returns a filter chain or cluster, with the configuration of each
+// filter that is a separate resource filled in.
+func (d *ConfigDump) decodePart(id xdsResourceOrFilterChainID) object {
+	tree, _ := decodeTree(d.parts[id]) // this JSON has been decoded before
+	walk(tree, func(filter object) {
+		name, _ := filter["name"].(string)
+		if raw := d.extensions[name]; raw != nil && filter["config_discovery"] != nil {
+			resource, _ := decodeTree(raw)
+			fields, _ := resource.(object)
+			filter["typed_config"] = fields["typed_config"]
+			delete(filter, "config_discovery")
+		}
+	})
+	part, _ := tree.(object)
+	return part
 }
 
 // sourceObjectPattern matches istiod's references to the Kubernetes objects

@@ -7,63 +7,78 @@ import (
 	"strings"
 )
 
-// ServiceCounts returns the numbers of services that would be unchanged, would
-// differ, and would fail closed. A finding that applies to all services counts
-// for each of them.
-func (r *Result) ServiceCounts() (same, differ, failClosed int) {
-	var all ServiceCompatibility
-	for _, s := range r.Services {
-		if s.Host == "" {
-			all = s
-		}
-	}
-	for _, s := range r.Services {
-		switch findings := slices.Concat(s.Findings, all.Findings); {
-		case s.Host == "":
-		case len(findings) == 0:
-			same++
-		case findings[0].FailsClosed || len(all.Findings) > 0 && all.Findings[0].FailsClosed:
-			failClosed++
-		default:
-			differ++
-		}
-	}
-	return same, differ, failClosed
-}
-
 // Text returns the result in human-readable form. Control characters in names
 // and values from the configuration are replaced with spaces.
 func (r *Result) Text() string {
 	var b strings.Builder
-	printed := map[string]bool{}
-	for i, s := range r.Services {
-		text := formatFindings(s.Findings)
-		if text == "" || printed[text] {
-			continue
+	b.WriteString(r.findingsText())
+	b.WriteString(r.countsText())
+	b.WriteString(formatNotChecked("", r.NotChecked))
+	return b.String()
+}
+
+// findingsText lists the findings. Services with the same findings are grouped.
+func (r *Result) findingsText() string {
+	var texts []string
+	hostsByText := map[string][]string{}
+	for _, s := range r.Services {
+		text := formatFindings(s.Findings) + formatNotChecked("  ", s.NotChecked)
+		if text != "" && hostsByText[text] == nil {
+			texts = append(texts, text)
 		}
-		printed[text] = true
-		var hosts []string
-		for _, o := range r.Services[i:] {
-			if formatFindings(o.Findings) == text {
-				hosts = append(hosts, stripControlChars(cmp.Or(o.Host, "all services")))
-			}
-		}
+		hostsByText[text] = append(hostsByText[text], stripControlChars(cmp.Or(s.Host, "all services")))
+	}
+	var b strings.Builder
+	for _, text := range texts {
+		hosts := hostsByText[text]
 		if n := len(hosts); n > maxHostsShown {
 			hosts = append(hosts[:maxHostsShown], fmt.Sprintf("and %d more", n-maxHostsShown))
 		}
 		fmt.Fprintf(&b, "%s\n%s\n", strings.Join(hosts, ", "), text)
 	}
-	for _, m := range r.HarmlessDifferencesFromEnvoy {
-		fmt.Fprintf(&b, "note: %s (%s", stripControlChars(m.Description), stripControlChars(m.ExampleConfigName))
-		if m.OccurrenceCount > 1 {
-			fmt.Fprintf(&b, ", and %d more", m.OccurrenceCount-1)
-		}
-		b.WriteString(")\n")
-	}
-	same, differ, failClosed := r.ServiceCounts()
-	fmt.Fprintf(&b, "services: %d in total, %d unchanged, %d with differences, %d failing closed\n",
-		same+differ+failClosed, same, differ, failClosed)
 	return b.String()
+}
+
+func (r *Result) countsText() string {
+	c := r.Counts()
+	text := fmt.Sprintf("services: %d in total, %d unchanged, %d with differences, %d failing closed",
+		c.Unchanged+c.Differ+c.FailClosed+c.NotChecked, c.Unchanged, c.Differ, c.FailClosed)
+	if c.NotChecked > 0 {
+		text += fmt.Sprintf(", %d not fully checked", c.NotChecked)
+	}
+	return text + "\n"
+}
+
+func formatNotChecked(indent string, list []string) string {
+	var b strings.Builder
+	for _, text := range list {
+		fmt.Fprintf(&b, "%snot checked: %s\n", indent, stripControlChars(text))
+	}
+	return b.String()
+}
+
+// Text returns the report in human-readable form: the findings of each
+// waypoint, followed by a list of verdicts.
+func (r *ClusterReport) Text() string {
+	var details, verdicts strings.Builder
+	var notChecked []string
+	for _, w := range r.Waypoints {
+		name := stripControlChars(w.Namespace + "/" + w.Gateway)
+		fmt.Fprintf(&verdicts, "%s: %s\n", name, stripControlChars(strings.TrimSuffix(w.Verdict.text()+": "+w.Reason, ": ")))
+		if w.Command != "" {
+			fmt.Fprintf(&verdicts, "  %s\n", stripControlChars(w.Command))
+		}
+		if w.Result == nil {
+			continue
+		}
+		fmt.Fprintf(&details, "== %s\n%s%s\n", name, w.findingsText(), w.countsText())
+		for _, text := range w.NotChecked {
+			if !slices.Contains(notChecked, text) {
+				notChecked = append(notChecked, text)
+			}
+		}
+	}
+	return details.String() + verdicts.String() + formatNotChecked("", notChecked)
 }
 
 // maxHostsShown is the maximum number of service host names that are printed
@@ -75,14 +90,18 @@ func formatFindings(list []IncompatibleSetting) string {
 	var b strings.Builder
 	for _, f := range list {
 		effect, action := "differs", "none, unless you rely on this setting"
-		if f.FailsClosed {
+		switch {
+		case f.FailsClosed:
 			effect, action = "fails closed", "remove the setting, or keep this waypoint on Envoy"
+		case f.Blocking:
+			effect = "blocks the switch"
 		}
-		fmt.Fprintf(&b, "  %s: %s: %s\n", effect, stripControlChars(f.Setting), stripControlChars(f.ImpactDescription))
+		fmt.Fprintf(&b, "  %s: %s\n", effect,
+			stripControlChars(strings.TrimSuffix(f.Setting+": "+f.ImpactDescription, ": ")))
 		if len(f.SourceKubeObjects) > 0 {
 			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(f.SourceKubeObjects, ", ")))
 		}
-		fmt.Fprintf(&b, "    action: %s\n", action)
+		fmt.Fprintf(&b, "    action: %s\n", stripControlChars(cmp.Or(f.Action, action)))
 	}
 	return b.String()
 }

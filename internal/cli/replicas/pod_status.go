@@ -30,6 +30,7 @@ type Pod struct {
 			Name  string `json:"name"`
 			Image string `json:"image"`
 		} `json:"containers"`
+		GracePeriodSeconds *int `json:"terminationGracePeriodSeconds"`
 	} `json:"spec"`
 	Status struct {
 		Phase          string            `json:"phase"`

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"regexp"
@@ -8,6 +9,8 @@ import (
 	"strings"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 )
 
 // DedicatedWaypointOptions configures [Apply] and [PlanCanaryTrafficShift].
@@ -58,12 +61,15 @@ func WaypointName(account string) string {
 	return strings.TrimRight(name[:min(len(name), maxGatewayNameLength-len(end))], "-") + end
 }
 
+// GatewayName returns o.WaypointName or its default.
+func (o *DedicatedWaypointOptions) GatewayName() string {
+	return cmp.Or(o.WaypointName, WaypointName(o.WorkloadServiceAccount))
+}
+
 // resolveWaypoint sets o.WaypointName to its default if it is empty, validates
 // the name, and returns a reference to the waypoint.
 func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
-	if o.WaypointName == "" {
-		o.WaypointName = WaypointName(o.WorkloadServiceAccount)
-	}
+	o.WaypointName = o.GatewayName()
 	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.WaypointName) ||
 		o.WaypointName == "none" {
 		return waypointRef{},
@@ -124,7 +130,23 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
-	gatewayStep, err := f.applyGatewayStep(&o, services)
+	if more, err = f.checkCanarySupport(o.TrafficPercent); err != nil {
+		return nil, nil, err
+	}
+	notes = append(notes, more...)
+	annotations := jsonObject{}
+	if o.Image != "" {
+		annotations[proxyImageAnnotation] = o.Image
+		pin, more, err := f.versionPin(newWaypoint.name, slices.Concat(services, pods))
+		if err != nil {
+			return nil, nil, err
+		}
+		notes = append(notes, more...)
+		if pin != "" {
+			annotations[envoyfilter.PinAnnotation] = pin
+		}
+	}
+	gatewayStep, err := f.applyGatewayStep(&o, services, annotations)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -218,14 +240,16 @@ func (f *NamespaceSnapshot) servicesBackedByServiceAccount(
 
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
-func (f *NamespaceSnapshot) applyGatewayStep(o *DedicatedWaypointOptions, services []*kubeObject) (KubectlStep, error) {
+func (f *NamespaceSnapshot) applyGatewayStep(
+	o *DedicatedWaypointOptions, services []*kubeObject, annotations jsonObject,
+) (KubectlStep, error) {
 	labels := jsonObject{waypointForLabel: o.TrafficType}
 	if revision := f.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
 	}
 	meta := jsonObject{"name": o.WaypointName, "namespace": f.namespaceName(), "labels": labels}
-	if o.Image != "" {
-		meta["annotations"] = jsonObject{proxyImageAnnotation: o.Image}
+	if len(annotations) > 0 {
+		meta["annotations"] = annotations
 	}
 	manifest := jsonObject{
 		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta,
@@ -266,8 +290,7 @@ func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services
 // service account's waypoint receives. Afterward, o.TrafficPercent percent of
 // the connections to the account's Services go through that waypoint. With 0
 // the waypoint gets no traffic, and with 100 it becomes the Services' only
-// waypoint. Percentages in between require Istio 1.32; earlier versions ignore
-// them.
+// waypoint. Percentages in between require Istio 1.31.
 func PlanCanaryTrafficShift(
 	f *NamespaceSnapshot, o DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
@@ -292,8 +315,12 @@ func PlanCanaryTrafficShift(
 		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
 			o.WaypointName, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
 	}
+	more, err := f.checkCanarySupport(o.TrafficPercent)
+	if err != nil {
+		return nil, nil, err
+	}
+	notes = append(notes, more...)
 	if o.TrafficPercent > 0 {
-		var more []string
 		if steps, more, err = f.retargetPolicies(newWaypoint, services); err != nil {
 			return nil, nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -57,6 +58,7 @@ func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Namespac
 func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 	t.Helper()
 	f := &NamespaceSnapshot{getObject: fakeObjectGetter(shopPodOwners)}
+	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, nil }
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
 		var o kubeObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {

@@ -2,7 +2,7 @@
 // shifts a percentage of their traffic to it, checks that it works, and removes
 // it.
 //
-//	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, "shop")
+//	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, installation.Options{Namespace: "shop"})
 //	steps, notes, err := rollout.Apply(state, rollout.DedicatedWaypointOptions{
 //		WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
 //		Image: "registry.example/gowaypoint/waypoint:0.1.0",

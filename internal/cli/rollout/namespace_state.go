@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -39,6 +41,10 @@ type NamespaceSnapshot struct {
 	// otherNamespaceReadErrors are the errors from reading other namespaces.
 	otherNamespaceReadErrors []string
 
+	istio installation.Istio
+	// readEnvoyFilters reads the EnvoyFilters of this namespace and of the root
+	// namespace.
+	readEnvoyFilters func() (envoyfilter.Set, error)
 	// getObject reads one object from the namespace. It is used to follow the
 	// owner references of pods.
 	getObject func(kind, name string) (*kubeObject, error)
@@ -48,17 +54,15 @@ type NamespaceSnapshot struct {
 // command to work.
 const kindsRequiringReadAccess = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
-// rootNamespace is Istio's default root namespace, which holds the mesh-wide
-// policies. MeshConfig can name a different one.
-const rootNamespace = "istio-system"
-
-// ReadNamespace reads the resources of a namespace, along with the mesh-wide
-// policies that may apply to its waypoints.
-func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*NamespaceSnapshot, error) {
+// ReadNamespace reads the resources of the namespace of a waypoint, along with
+// the mesh-wide policies that may apply to it.
+func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Options) (*NamespaceSnapshot, error) {
+	namespace := o.Namespace
 	f := &NamespaceSnapshot{getObject: func(kind, name string) (*kubeObject, error) {
 		var o kubeObject
 		return &o, k.Get(ctx, &o, kind, name, "-n", namespace)
 	}}
+	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, namespace) }
 	if err := k.Get(ctx, &f.Namespace, "namespace", namespace); err != nil {
 		return nil, err
 	}
@@ -67,11 +71,15 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 		return nil, err
 	}
 	f.addObjects(all.Items)
+	f.istio = *installation.Discover(ctx, k, o)
+	if f.istio.MeshErr != nil {
+		f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, f.istio.MeshErr.Error())
+	}
 	var root objectList
 	if err := k.Get(ctx, &root, "authorizationpolicies.security.istio.io,requestauthentications.security.istio.io",
-		"-n", rootNamespace); err != nil {
+		"-n", f.istio.RootNamespace); err != nil {
 		f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, err.Error())
-	} else if namespace != rootNamespace {
+	} else if namespace != f.istio.RootNamespace {
 		f.addObjects(root.Items)
 	}
 	f.readExtensions(ctx, k, namespace)

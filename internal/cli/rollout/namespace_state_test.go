@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -68,7 +69,7 @@ func recordCall(file, fails string, args []string) int {
 }
 
 func TestReadNamespace(t *testing.T) {
-	f, err := ReadNamespace(t.Context(), kubectl.Command{os.Args[0]}, "shop")
+	f, err := ReadNamespace(t.Context(), kubectl.Command{os.Args[0]}, installation.Options{Namespace: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}

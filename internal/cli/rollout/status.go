@@ -3,10 +3,13 @@ package rollout
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
@@ -53,7 +56,7 @@ func (r *StatusReport) addCheck(name string, result CheckResult, message, hint s
 // cluster and of each replica. An empty name selects the default waypoint. The
 // error is non-nil only if the namespace cannot be read.
 func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*StatusReport, error) {
-	f, err := ReadNamespace(ctx, k, namespace)
+	f, err := ReadNamespace(ctx, k, installation.Options{Namespace: namespace, Gateway: waypoint})
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +72,15 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	r.checkWaypointPods(f.findGateway(waypoint), w)
 	f.findWaypointUseInOtherNamespaces(ctx, k, waypoint)
 	services := r.checkTrafficUsesWaypoint(f)
-	r.checkProxies(readProxyStatuses(ctx, k, namespace, w.pods))
+	proxies := readProxyStatuses(ctx, k, namespace, w.pods)
+	r.checkProxies(proxies)
+	r.checkGracePeriod(proxies)
 	r.checkPolicies(f, services)
+	r.checkEnvoyFilterVersions(f, proxies, func(version string) string {
+		var g envoyfilter.Gateway
+		_ = json.Unmarshal(f.findGateway(waypoint).raw, &g) // the API server has validated it
+		return g.PinCommand(k, version)
+	})
 	return r, ctx.Err()
 }
 

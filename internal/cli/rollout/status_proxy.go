@@ -25,10 +25,19 @@ type proxyStatus struct {
 	ready        bool
 	err          error
 	version      string
+	istioVersion string                     // that the proxy reports to istiod
 	topSnapshot  *admin.TopEndpointResponse // nil if the proxy is Envoy
 	certExpiry   time.Time                  // zero if there is no certificate
 	requestCount float64
+	drain        time.Duration // how long it keeps serving after SIGTERM
+
+	labels      map[string]string // of the pod
+	gracePeriod *int              // of the pod, in seconds
 }
+
+// adminTimeout limits each request, so that one unresponsive replica delays the
+// report only briefly.
+const adminTimeout = 5 * time.Second
 
 // readProxyStatuses queries the admin ports of all running pods, a few at a
 // time.
@@ -40,39 +49,19 @@ func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string,
 		if !pods[i].Running() || pods[i].Terminating() {
 			continue
 		}
-		p := &proxyStatus{pod: pods[i].Name(), ready: pods[i].Ready()}
+		p := &proxyStatus{
+			pod: pods[i].Name(), ready: pods[i].Ready(),
+			labels: pods[i].Metadata.Labels, gracePeriod: pods[i].Spec.GracePeriodSeconds,
+		}
 		proxies = append(proxies, p)
 		reads.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			p.err = p.fetch(ctx, k, namespace)
+			p.err = replicas.ReadAdmin(ctx, k, namespace, p.pod, adminTimeout, p.readAdminEndpoints)
 		})
 	}
 	reads.Wait()
 	return proxies
-}
-
-// fetch reads the replica's admin port through kubectl port-forward, or through
-// kubectl exec if the user is not permitted to forward ports.
-func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace string) error {
-	tunnel, err := k.ForwardPort(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
-	if err == nil {
-		defer tunnel.Close()
-		return p.readAdminEndpoints(func(path string) ([]byte, error) {
-			return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path)
-		})
-	}
-	if !kubectl.IsForbidden(err) {
-		return err
-	}
-	execErr := p.readAdminEndpoints(func(path string) ([]byte, error) {
-		return k.Run(ctx, "", "exec", "-n", namespace, p.pod, "-c", replicas.ProxyContainer, "--",
-			"pilot-agent", "request", "GET", path)
-	})
-	if kubectl.IsForbidden(execErr) {
-		return err
-	}
-	return execErr
 }
 
 var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
@@ -89,11 +78,21 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 	}
 	var info struct {
 		Version string `json:"version"` // REVISION/VERSION/Clean/RELEASE/TLS-LIBRARY
+		Node    struct {
+			Metadata struct {
+				IstioVersion string `json:"ISTIO_VERSION"`
+				ProxyConfig  struct {
+					Drain string `json:"terminationDrainDuration"`
+				} `json:"PROXY_CONFIG"`
+			} `json:"metadata"`
+		} `json:"node"`
 	}
 	if err := decode("server_info", &info); err != nil {
 		return err
 	}
 	p.version = info.Version
+	p.istioVersion = info.Node.Metadata.IstioVersion
+	p.drain, _ = time.ParseDuration(info.Node.Metadata.ProxyConfig.Drain) // zero if it is not reported
 	parts := strings.Split(info.Version, "/")
 	if len(parts) > 1 {
 		p.version = parts[1]

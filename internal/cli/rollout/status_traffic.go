@@ -33,7 +33,7 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
 		case !labeled && handles == "workload":
 			// The namespace's label is meant for its pods.
-		case r.checkWaypointBinding(&o, f.effectiveWaypointOfObject(&o)) && o.Kind == "Service":
+		case r.checkWaypointBinding(f, &o, f.effectiveWaypointOfObject(&o)) && o.Kind == "Service":
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
@@ -41,7 +41,7 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 		o := &f.waypointUsersInOtherNamespaces[i]
 		if primaryWaypoint, _ := waypointFromLabels(o, useWaypointLabel,
 			waypointNamespaceLabel); o.Kind != "Namespace" {
-			r.checkWaypointBinding(o, primaryWaypoint)
+			r.checkWaypointBinding(f, o, primaryWaypoint)
 		} else if primaryWaypoint == here {
 			r.addPassedCheck("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
 		}
@@ -85,7 +85,7 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 // It returns false, and adds no check, if o is not labeled to use that waypoint
 // as either its primary or its canary. The argument primaryWaypoint is the
 // primary waypoint of o.
-func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypointRef) bool {
+func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {
 		name += " in namespace " + o.namespace()
@@ -101,6 +101,17 @@ func (r *StatusReport) checkWaypointBinding(o *kubeObject, primaryWaypoint waypo
 		claim = fmt.Sprintf("%s sends %s%% of its connections to the waypoint", name,
 			cmp.Or(o.Metadata.Annotations[canaryWeightAnnotation], "0"))
 		rejected = c != nil && strings.Contains(c.Message, canaryRejectedMessage)
+		// istiod's conditions do not mention a canary that it accepts or ignores.
+		needs := fmt.Sprintf("A canary requires Istio 1.%d or later.", firstCanaryRelease)
+		switch {
+		case rejected:
+		case f.istio.OlderThan(firstCanaryRelease):
+			r.addCheck("binding", Failed, claim+": no (istiod "+f.istio.Version+" ignores the canary label)", needs)
+			return true
+		case f.istio.VersionErr != nil && c != nil && c.Status == "True":
+			r.addCheck("binding", Warning, claim+": not checked ("+oneLine(f.istio.VersionErr)+")", needs)
+			return true
+		}
 	}
 	if rejected {
 		r.addCheck("binding", Failed, claim+": no ("+c.Message+")", hint)

@@ -16,6 +16,13 @@ func (f *NamespaceSnapshot) FindPoliciesUnenforcedAfterSteps(
 	steps []KubectlStep,
 ) ([]proxypath.NoLongerEnforcedPolicy, error) {
 	now := f.allObjectsAsJSON()
+	if root := f.istio.RootNamespace; root != "" {
+		// Only this setting of the MeshConfig affects where policies apply.
+		now[objectKey("ConfigMap", root, "istio")] = jsonObject{
+			"apiVersion": "v1", "kind": "ConfigMap", "metadata": jsonObject{"name": "istio", "namespace": root},
+			"data": jsonObject{"mesh": fmt.Sprintf("rootNamespace: %q", root)},
+		}
+	}
 	before, err := now.toManifestSet()
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ const propagationDelay = 2 * time.Second
 // The handover avoids this with Istio's canary waypoint feature, which splits a
 // Service's traffic between two waypoints by weight. A waypoint with weight 0
 // is configured for the Service but receives no traffic. Istio versions before
-// 1.32 lack the feature, so the steps have no effect there.
+// 1.31 lack the feature, so the steps have no effect there.
 type waypointCutoverPlan struct {
 	stepsToConfigureTargetWaypoint []KubectlStep // configure the waypoint that gains traffic
 	// Move the traffic while both waypoints are configured.

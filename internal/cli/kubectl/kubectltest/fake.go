@@ -1,0 +1,31 @@
+// Package kubectltest provides a fake kubectl for tests.
+package kubectltest
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// Fake returns a kubectl that prints the value of the key that its arguments,
+// joined by spaces, end with. It denies any other command for lack of a
+// permission.
+func Fake(t testing.TB, outputs map[string]string) kubectl.Command {
+	t.Helper()
+	var script strings.Builder
+	script.WriteString("case \"$*\" in\n")
+	for args, output := range outputs {
+		fmt.Fprintf(&script, "*%s) printf %%s %s ;;\n", query.ShellQuote(" "+args), query.ShellQuote(output))
+	}
+	script.WriteString(`*) echo 'Error from server (Forbidden): cannot get resource "this"' >&2; exit 1 ;; esac`)
+	path := filepath.Join(t.TempDir(), "kubectl")
+	if err := os.WriteFile(path, []byte(script.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return kubectl.Command{"sh", path}
+}

@@ -1,0 +1,143 @@
+package preflight
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// httpDumpJSON returns the dump of a waypoint for the service cart. metadata has
+// members of the node's metadata. Each filter is a message name without its
+// common prefix, a space, and the message's fields.
+func httpDumpJSON(metadata string, filters ...string) string {
+	list := ""
+	for _, f := range append(filters, `router.v3.Router "dynamic_stats": true`) {
+		name, fields, _ := strings.Cut(f, " ")
+		list += `,{"name": "` + name + `", "typed_config": {"@type": "type.googleapis.com/` + httpFilters + name + `",` +
+			fields + `}}`
+	}
+	return `{"configs": [{"@type": "type.googleapis.com/envoy.admin.v3.BootstrapConfigDump",
+ "bootstrap": {"node": {"metadata": {` + metadata + `}}}},
+ {"@type": "type.googleapis.com/envoy.admin.v3.ListenersConfigDump",
+ "dynamic_listeners": [{"active_state": {"listener": {"name": "main_internal", "internal_listener": {},
+ "filter_chains": [{"name": "inbound-vip|80|http|cart", "filters": [{"name": "http", "typed_config": {
+ "@type": "type.googleapis.com/` + networkFilters + `http_connection_manager.v3.HttpConnectionManager",
+ "stat_prefix": "http", "route_config": {}, "http_filters": [` + list[1:] + `]}}]}]}}}]}]}`
+}
+
+const (
+	luaFilter       = `lua.v3.Lua "default_source_code": {"inline_string": "function envoy_on_request(h) end"}`
+	unsupported     = `health_check.v3.HealthCheck "pass_through_mode": false`
+	redactedUsers   = `basic_auth.v3.BasicAuth "users": {"inline_string": "[redacted]"}`
+	releasedVersion = `"ISTIO_VERSION": "1.27.9"`
+	pinnedVersion   = releasedVersion + `, "PROXY_CONFIG": {"proxyMetadata": {"ISTIO_META_ISTIO_VERSION": "1.27.9"}}`
+)
+
+func TestOutcomes(t *testing.T) {
+	for _, c := range []struct {
+		name, dump string
+		want       Counts
+		text       string
+	}{
+		{"ordinary", httpDumpJSON(releasedVersion), Counts{Unchanged: 1}, "not checked: EnvoyFilters"},
+		{"patched", httpDumpJSON(releasedVersion, luaFilter), Counts{Differ: 1}, `"ISTIO_META_ISTIO_VERSION":"1.27.9"`},
+		{"patched and pinned", httpDumpJSON(pinnedVersion, luaFilter), Counts{Unchanged: 1}, "a dump cannot show"},
+		{
+			"note", httpDumpJSON("", `jwt_authn.v3.JwtAuthentication "providers": {"a": {"local_jwks": {"inline_string": "{}"}}}`),
+			Counts{Differ: 1}, "all tokens will be rejected",
+		},
+		{"redacted users", httpDumpJSON("", redactedUsers), Counts{NotChecked: 1}, "not checked: a secret is redacted"},
+		{
+			"redacted bytes", httpDumpJSON("", `basic_auth.v3.BasicAuth "users": {"inline_bytes": "W3JlZGFjdGVkXQ=="}`),
+			Counts{NotChecked: 1}, "1 not fully checked",
+		},
+		{
+			"redacted keys", httpDumpJSON("", `api_key_auth.v3.ApiKeyAuth "key_sources": [{"header": "key"}], "credentials":
+ [{"key": "[redacted]", "client": "[redacted]"}, {"key": "[redacted]", "client": "[redacted]"}]`),
+			Counts{NotChecked: 1}, "redacted",
+		},
+		{"redacted and unsupported", httpDumpJSON("", redactedUsers, unsupported), Counts{FailClosed: 1}, "HealthCheck"},
+		{
+			"plugin that the agent has downloaded", httpDumpJSON("", `wasm.v3.Wasm "config": {"vm_config":
+ {"runtime": "envoy.wasm.runtime.v8", "code": {"local": {"filename": "/var/lib/istio/data/a/b.wasm"}}}}`),
+			Counts{NotChecked: 1}, "Wasm module",
+		},
+		{
+			"ipBlocks of an older release", httpDumpJSON("", `rbac.v3.RBAC "rules": {"policies": {"a": {"permissions":
+ [{"any": true}], "principals": [{"direct_remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}]}}}`),
+			Counts{Differ: 1}, "ipBlocks",
+		},
+		{
+			"ProxyConfig", httpDumpJSON(`"PROXY_CONFIG": {"statsdUdpAddress": "statsd:9125", "statNameLength": 100}`),
+			Counts{Differ: 1}, "ProxyConfig.statsdUdpAddress",
+		},
+	} {
+		r := checkDump(t, c.dump)
+		if got := r.Counts(); got != c.want || !strings.Contains(r.Text(), c.text) {
+			t.Errorf("%s: got %+v, want %+v and the text %q:\n%s", c.name, got, c.want, c.text, r.Text())
+		}
+	}
+}
+
+func TestCheckCluster(t *testing.T) {
+	const (
+		gateways = `{"items":[{"metadata":{"name":"ingress","namespace":"shop"},"spec":{"gatewayClassName":"istio"}},
+{"metadata":{"name":"waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}]}`
+		pods        = "gateway.networking.k8s.io/gateway-name=waypoint"
+		dump        = "config_dump?include_eds"
+		shopFilters = "envoyfilters.networking.istio.io -n shop"
+		rootFilters = "envoyfilters.networking.istio.io -n root"
+		none        = `{"items":[]}`
+	)
+	filter := func(expression string) string {
+		return `{"items":[{"metadata":{"name":"auth","namespace":"root"},"spec":{"targetRefs":[{"kind":"GatewayClass",
+"name":"istio-waypoint"}],"configPatches":[{"match":{"proxy":{"proxyVersion":"` + expression + `"}}}]}}]}`
+	}
+	healthy := map[string]string{
+		"--all-namespaces":                gateways,
+		pods:                              `{"items":[{"metadata":{"name":"w-0"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}]}`,
+		dump:                              httpDumpJSON(releasedVersion, luaFilter),
+		shopFilters:                       none,
+		rootFilters:                       none,
+		"configmap istio -n istio-system": `{"data":{"mesh":"rootNamespace: root"}}`,
+	}
+	for _, c := range []struct {
+		name    string
+		changes map[string]string
+		want    Verdict
+		text    string
+	}{
+		{"ordinary", nil, CanSwitch, "annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=a/b\n"},
+		{"filter for all versions", map[string]string{rootFilters: filter("^1")}, CanSwitch, "1 unchanged"},
+		{"filter that disappears", map[string]string{rootFilters: filter("^1.27")}, CannotSwitch, "ISTIO_META_ISTIO_VERSION"},
+		{"filter that appears", map[string]string{rootFilters: filter("^1.32")}, CannotSwitch, "would start to apply"},
+		{
+			"pinned version", map[string]string{rootFilters: filter("^1.27"), dump: httpDumpJSON(pinnedVersion, luaFilter)},
+			CanSwitch, "1 unchanged",
+		},
+		{"unreadable filters", map[string]string{rootFilters: "?"}, CannotSwitch, "disappears if"},
+		{
+			"unreadable filters that add nothing visible",
+			map[string]string{rootFilters: "?", dump: httpDumpJSON(releasedVersion)}, NotChecked, "could not be read",
+		},
+		{"unsupported filter", map[string]string{dump: httpDumpJSON("", unsupported)}, CannotSwitch, "1 failing closed"},
+		{"no pod", map[string]string{pods: none}, NotChecked, "no ready pod"},
+		{"empty dump", map[string]string{dump: ""}, NotChecked, "pod w-0 is empty"},
+	} {
+		outputs := maps.Clone(healthy)
+		maps.Copy(outputs, c.changes)
+		r, err := CheckCluster(t.Context(), ClusterOptions{Kubectl: kubectltest.Fake(t, outputs), Image: "a/b", Strict: true})
+		testutil.NoError(t, err)
+		if len(r.Waypoints) != 1 || !r.Has(c.want) || !strings.Contains(r.Text(), c.text) {
+			t.Errorf("%s: want the verdict %s and the text %q, got:\n%s", c.name, c.want, c.text, r.Text())
+		}
+	}
+	k := kubectltest.Fake(t, map[string]string{"--namespace=shop": gateways})
+	_, err := CheckCluster(t.Context(), ClusterOptions{Kubectl: k, Namespace: "shop", Gateway: "ingress"})
+	if err == nil || !strings.Contains(err.Error(), "existing waypoints: waypoint") {
+		t.Errorf("checking a Gateway that is not a waypoint: got error %v, want one that lists the waypoints", err)
+	}
+}

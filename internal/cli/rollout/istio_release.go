@@ -1,0 +1,124 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+)
+
+// firstCanaryRelease is the minor version of the first Istio release that
+// splits a Service's traffic between two waypoints. Earlier releases ignore the
+// labels without reporting it.
+const firstCanaryRelease = 31
+
+// checkCanarySupport returns an error if istiod would ignore the percentage,
+// and a note if that is unknown.
+func (f *NamespaceSnapshot) checkCanarySupport(percent int) (notes []string, err error) {
+	switch {
+	case percent%100 == 0:
+	case f.istio.OlderThan(firstCanaryRelease):
+		return nil, fmt.Errorf("a canary of %d%% requires Istio 1.%d or later, but istiod is %s: use 0%% or 100%%",
+			percent, firstCanaryRelease, f.istio.Version)
+	case f.istio.VersionErr != nil:
+		notes = append(notes, fmt.Sprintf("not checked: a canary gets no traffic before Istio 1.%d (%s)",
+			firstCanaryRelease, oneLine(f.istio.VersionErr)))
+	}
+	return notes, nil
+}
+
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+
+// versionPin returns the value of [envoyfilter.PinAnnotation] that a new
+// gowaypoint waypoint needs to get the same EnvoyFilter patches as Envoy, or ""
+// if it needs none. The waypoint will serve the objects in moved.
+func (f *NamespaceSnapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
+	gateways := []string{waypoint}
+	for _, o := range moved {
+		gateways = append(gateways, f.effectiveWaypointOfObject(o).name)
+	}
+	filters, err := f.readEnvoyFilters()
+	if err != nil {
+		notes = append(notes, "not checked: EnvoyFilters that are limited to a proxyVersion ("+oneLine(err)+")")
+	}
+	var conditions []envoyfilter.Condition
+	for _, name := range gateways {
+		conditions = append(conditions, filters.Conditions(envoyfilter.Waypoint{
+			Namespace: f.namespaceName(), Gateway: name, PodLabels: map[string]string{gatewayNameLabel: name},
+		})...)
+	}
+	i := slices.IndexFunc(conditions, func(c envoyfilter.Condition) bool {
+		return c.Differs(f.istio.Version, bootstrap.IstioVersion)
+	})
+	if i < 0 {
+		return "", notes, nil
+	}
+	if g := f.findGateway(waypoint); g != nil {
+		pin = g.Metadata.Annotations[envoyfilter.PinAnnotation]
+	}
+	switch {
+	case strings.Contains(pin, envoyfilter.PinVariable):
+		return pin, notes, nil
+	case f.istio.Version == "":
+		return "", nil, fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, so gowaypoint would not get the same "+
+			"patches as Envoy: change the expression to match %s too", conditions[i].Filter, conditions[i].Expression,
+			bootstrap.IstioVersion)
+	}
+	notes = append(notes, fmt.Sprintf("the waypoint will report Istio version %s, because EnvoyFilter %s has a "+
+		"proxyVersion", f.istio.Version, conditions[i].Filter))
+	return envoyfilter.Pin(pin, f.istio.Version), notes, nil
+}
+
+// checkEnvoyFilterVersions checks that the replicas get the same EnvoyFilter
+// patches as the Envoy that istiod would deploy.
+func (r *StatusReport) checkEnvoyFilterVersions(f *NamespaceSnapshot, proxies []*proxyStatus, pin func(string) string) {
+	proxies = slices.DeleteFunc(slices.Clone(proxies), func(p *proxyStatus) bool {
+		return p.topSnapshot == nil || p.istioVersion == "" || p.istioVersion == f.istio.Version
+	})
+	if len(proxies) == 0 {
+		return
+	}
+	filters, err := f.readEnvoyFilters()
+	if err != nil {
+		r.addCheck("policy", Warning, "not checked: EnvoyFilters that are limited to a proxyVersion: "+oneLine(err),
+			"Ask a cluster admin to run this command.")
+	}
+	envoy := cmp.Or(f.istio.Version, "VERSION")
+	var reported []string
+	for _, p := range proxies {
+		for _, c := range filters.Conditions(envoyfilter.Waypoint{
+			Namespace: r.Namespace, Gateway: r.Gateway, PodLabels: p.labels,
+		}) {
+			result, state := Failed, "is not applied"
+			if c.Matches(p.istioVersion) {
+				// This is also the state after an upgrade of Istio under a
+				// pinned version, which keeps the filter in force.
+				result, state = Warning, "is applied, but would not be applied to Envoy "+envoy
+			}
+			message := fmt.Sprintf("a patch of EnvoyFilter %s %s: its proxyVersion is %s, and the waypoint reports "+
+				"version %s", c.Filter, state, c.Expression, p.istioVersion)
+			if c.Differs(f.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {
+				reported = append(reported, message)
+				r.addCheck("policy", result, message, "Change the expression, or report istiod's version: "+pin(envoy))
+			}
+		}
+	}
+}
+
+// checkGracePeriod warns if Kubernetes kills a stopping replica before it has
+// drained. The waypoint template of Istio 1.27 and earlier allows 2 seconds.
+func (r *StatusReport) checkGracePeriod(proxies []*proxyStatus) {
+	for _, p := range proxies {
+		if p.topSnapshot != nil && p.gracePeriod != nil && time.Duration(*p.gracePeriod)*time.Second < p.drain {
+			r.addCheck("pod", Warning, fmt.Sprintf("a stopping pod is killed after %ds, before its drain time of %v "+
+				"ends, so slower requests fail", *p.gracePeriod, p.drain),
+				"Raise terminationGracePeriodSeconds with a ConfigMap in the Gateway's infrastructure.parametersRef "+
+					"(Istio 1.26 or later), or use the Helm chart.")
+			return
+		}
+	}
+}
