@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -39,6 +41,19 @@ type realEnvoy struct {
 	controlPlane *testmesh.ControlPlane
 	identity     *testmesh.Identity
 	dnsAddr      string
+
+	// synced is the version of the configuration that Envoy was last given.
+	synced uint64
+	// rejections has Envoy's reason for each update that it has rejected.
+	rejections []string
+	// snapshots has one element for each version of the configuration.
+	snapshots []configSnapshot
+}
+
+// A configSnapshot is the state of both proxies with the same configuration.
+type configSnapshot struct {
+	envoyDump []byte
+	report    *config.UnsupportedConfigReport // of gowaypoint
 }
 
 // startEnvoy starts an Envoy that uses the DNS server at dns, and directs the
@@ -49,7 +64,7 @@ func (m *Mesh) startEnvoy(dns string) {
 	t.Helper()
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
-	e := &realEnvoy{mesh: m, identity: id, dnsAddr: dns}
+	e := &realEnvoy{mesh: m, identity: id, dnsAddr: dns, synced: m.Waypoint.CompiledConfig().Version}
 	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(t, err)
 	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.XDSResources{}, nil, all...)
@@ -62,6 +77,9 @@ func (m *Mesh) startEnvoy(dns string) {
 	e.process, err = envoy.Start(context.Background(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
+		for _, reason := range e.rejections {
+			t.Errorf("Envoy rejected an update: %s", reason)
+		}
 		log := e.process.Log()
 		if err := e.process.Stop(); err != nil {
 			t.Error(err)
@@ -93,7 +111,9 @@ func (e *realEnvoy) completeBootstrap(bootstrap []byte) ([]byte, error) {
 			"dns_resolver_options": map[string]any{"no_default_search_domain": true},
 		}}
 	node := e.mesh.xdsNode()
-	b["node"] = map[string]any{"id": node.GetId(), "cluster": node.GetCluster()}
+	metadata := node.GetMetadata().AsMap()
+	metadata["ISTIO_VERSION"] = "1.31.0" // as in a cluster, it differs from gowaypoint's
+	b["node"] = map[string]any{"id": node.GetId(), "cluster": node.GetCluster(), "metadata": metadata}
 	return json.Marshal(b)
 }
 
@@ -106,21 +126,32 @@ func (m *Mesh) syncEnvoy() {
 	}
 }
 
+// catchUpEnvoy forwards a change that reached gowaypoint after syncEnvoy had
+// stopped waiting for it, which happens on a busy machine.
+func (m *Mesh) catchUpEnvoy() {
+	if m.envoy != nil && m.envoy.synced != m.Waypoint.CompiledConfig().Version {
+		m.syncEnvoy()
+	}
+}
+
 // syncResources sends gowaypoint's current resources to Envoy and waits until
 // Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
+	e.synced = e.mesh.Waypoint.CompiledConfig().Version
 	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(e.mesh.T, err)
 	testutil.NoError(e.mesh.T, e.controlPlane.ReplaceResources(all))
 	e.waitForACKs()
 }
 
+// waitForACKs waits until Envoy has accepted or rejected the configuration, and
+// then takes a snapshot.
 func (e *realEnvoy) waitForACKs() {
 	e.mesh.T.Helper()
 	Eventually(e.mesh.T, "Envoy has answered its control plane", func() error {
 		select {
 		case nack := <-e.controlPlane.NACKs:
-			e.mesh.T.Errorf("Envoy does not take it: %s", nack)
+			e.rejections = append(e.rejections, fmt.Sprint(nack))
 		default:
 		}
 		if !e.controlPlane.AllResponsesAcknowledged() {
@@ -128,6 +159,9 @@ func (e *realEnvoy) waitForACKs() {
 		}
 		return nil
 	})
+	dump, err := e.process.AdminRequest(context.Background(), http.MethodGet, "/config_dump?include_eds")
+	testutil.NoError(e.mesh.T, err)
+	e.snapshots = append(e.snapshots, configSnapshot{dump, e.mesh.Waypoint.UnsupportedConfigReport()})
 }
 
 // resourcesForPlainEnvoy returns gowaypoint's xDS resources in a form that an

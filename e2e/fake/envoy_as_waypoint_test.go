@@ -28,6 +28,7 @@ const fixtureFilterEnvVar = "ON_ENVOY"
 // expectations are known to match Envoy's behavior. A fixture declares any
 // intentional difference; see fixture.go. Each fixture runs in a process with a
 // dedicated network namespace, in which the pods have their real addresses.
+// That process also checks preflight; see runFixtureWithPreflight.
 func TestFixturesOnEnvoy(t *testing.T) {
 	if isTestingRealEnvoy() {
 		t.Fatal("this test starts itself")
@@ -41,15 +42,7 @@ func TestFixturesOnEnvoy(t *testing.T) {
 			t.Parallel()
 			slots <- true
 			defer func() { <-slots }()
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$",
-				"-test.v") // re-executes this test binary
-			cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1")
-			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-			if os.Geteuid() != 0 { // become root in a user namespace
-				cmd.SysProcAttr.Cloneflags |= unix.CLONE_NEWUSER
-				cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}}
-				cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}
-			}
+			cmd := fixtureOnEnvoyCommand(t, name)
 			out, err := cmd.CombinedOutput()
 			if err != nil || !bytes.Contains(out, []byte("--- PASS: TestFixtures/"+name+" ")) {
 				t.Errorf("%v\n%s", err, out)
@@ -58,17 +51,32 @@ func TestFixturesOnEnvoy(t *testing.T) {
 	}
 }
 
-// selectedFixtures returns the names of the fixtures that Envoy can run and
-// that match fixtureFilterEnvVar.
+// fixtureOnEnvoyCommand returns a command that runs this test binary on one
+// fixture against Envoy, in a new network namespace.
+func fixtureOnEnvoyCommand(t *testing.T, name string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$", "-test.v")
+	cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	if os.Geteuid() != 0 { // become root in a user namespace
+		cmd.SysProcAttr.Cloneflags |= unix.CLONE_NEWUSER
+		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}}
+		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}
+	}
+	return cmd
+}
+
+// selectedFixtures returns the names of the fixtures that match
+// fixtureFilterEnvVar, and that Envoy can run or that are in dumpOnly.
 func selectedFixtures(t *testing.T) (names []string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	for _, f := range files {
+		name := strings.TrimSuffix(filepath.Base(f), ".txt")
 		fixture, err := readFixture(f)
-		if err != nil || fixture.skipEnvoyReason != "" {
+		if err != nil || fixture.skipEnvoyReason != "" && !slices.Contains(dumpOnly, name) {
 			continue // TestFixtures reports parse errors
 		}
-		names = append(names, strings.TrimSuffix(filepath.Base(f), ".txt"))
+		names = append(names, name)
 	}
 	which, err := regexp.Compile(os.Getenv(fixtureFilterEnvVar))
 	testutil.NoError(t, err)

@@ -221,6 +221,7 @@ func (x *fixtureRunner) runRequest(r *fixtureRequest) {
 			return
 		}
 		time.Sleep(20 * time.Millisecond)
+		x.mesh.catchUpEnvoy()
 	}
 }
 

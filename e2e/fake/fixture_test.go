@@ -37,7 +37,11 @@ func TestFixtures(t *testing.T) {
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			t.Parallel()
-			RunFixture(t, path)
+			if isTestingRealEnvoy() && os.Getenv(releaseEnvVar) == "" {
+				runFixtureWithPreflight(t, path)
+			} else {
+				RunFixture(t, path)
+			}
 		})
 	}
 }

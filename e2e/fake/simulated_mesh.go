@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/e2e/istiod/xdsserver"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
@@ -185,10 +186,11 @@ func (m *Mesh) waitForStableConfig() {
 	// Count polls and not elapsed time, because the state also stays unchanged
 	// while the whole process is stalled.
 	const quietPolls = 15
-	d := m.Istiod.discoveryServer.Discovery
+	var pushing bool
 	state := func() string {
-		s := fmt.Sprint(d.InboundUpdates.Load(), d.CommittedUpdates.Load(), m.Waypoint.CompiledConfig().Version,
-			m.Waypoint.WorkloadCount())
+		updates := m.Istiod.do(xdsserver.Request{Op: xdsserver.OpCount})
+		pushing = updates.Committed < updates.Received
+		s := fmt.Sprint(updates, m.Waypoint.CompiledConfig().Version, m.Waypoint.WorkloadCount())
 		for _, typ := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 			s += fmt.Sprint(" ", m.Waypoint.XDSClient().Stats(typ).Accepted)
 		}
@@ -200,7 +202,7 @@ func (m *Mesh) waitForStableConfig() {
 			m.T.Fatal("istiod does not come to rest")
 		}
 		time.Sleep(10 * time.Millisecond)
-		if now := state(); now != last || d.CommittedUpdates.Load() < d.InboundUpdates.Load() {
+		if now := state(); now != last || pushing {
 			last, still = now, -1
 		}
 	}

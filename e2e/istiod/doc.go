@@ -13,11 +13,15 @@
 // compared by itself, in several meshes and for both HTTP and TCP chains.
 // Thousands of combinations of policies are then compared too.
 //
+// build.sh builds any command against a release. The fixtures of e2e/fake use it
+// for package xdsserver, and the lab uses it for pilot-discovery 1.27.
+//
 // To move a release to another Istio commit, or to add a release, run only
 // these commands in e2e:
 //
 //	go get -modfile=istiod/istio-1.27.mod istio.io/istio@COMMIT
-//	go list -modfile=istiod/istio-1.27.mod -mod=mod -tags istio127 -deps ./istiod/builder/cmd
+//	go list -modfile=istiod/istio-1.27.mod -mod=mod -tags istio127 -deps \
+//		./istiod/builder/cmd ./istiod/xdsserver/cmd istio.io/istio/pilot/cmd/pilot-discovery
 //
 // Do not run go mod tidy, which would also consider the rest of e2e. The
 // commands may need GONOSUMDB=istio.io/*, but later builds do not.

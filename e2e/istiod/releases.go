@@ -19,18 +19,17 @@ type Release struct {
 	Name string
 	// Version selects the release's behavior in authz/istio.
 	Version istio.Version
-	// modfile is the file with the release's module requirements, and buildTag
-	// is its build constraint. Both are empty for the release that is linked
-	// into this binary.
-	modfile, buildTag string
+	// modfile is the file with the release's module requirements. It is empty
+	// for the release that is linked into this binary.
+	modfile string
 }
 
 // Releases lists the Istio releases that are compared.
 var Releases = []Release{
 	// As of November 2026, the main branch reports version 1.32.
 	{Name: "master", Version: istio.V132},
-	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod", buildTag: "istio127"},
-	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod", buildTag: "istio124"},
+	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod"},
+	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod"},
 }
 
 // RunIstiod evaluates requests in one batch with the release's istiod code. For
@@ -46,11 +45,7 @@ func (l Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	program := filepath.Join(dir, "istiod")
-	build := exec.CommandContext(ctx, "go", "build", "-mod=readonly", "-modfile="+l.modfile, "-tags="+l.buildTag, "-o",
-		program, "./builder/cmd") // fixed arguments
-	// Disable workspaces, so that only the pinned requirements determine the
-	// build. Clear the tests' HTTP proxy, which does not serve modules.
-	build.Env = append(os.Environ(), "GOWORK=off", "HTTP_PROXY=")
+	build := exec.CommandContext(ctx, "./build.sh", l.Name, "./istiod/builder/cmd", program)
 	if out, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("istiod %s: %w\n%s", l.Name, err, out)
 	}

@@ -1,0 +1,5 @@
+//go:build !istio124
+
+package xdsserver
+
+const gatewayAPIInStore = false
