@@ -38,7 +38,7 @@ VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
 .PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab soak \
-	conformance gateway-api istio-tests record bench bench-full bench-short bench-authz lint outdated image release clean
+	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz lint outdated image release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -69,6 +69,7 @@ test: ## Run the unit tests (requires only Go)
 test-long: ## Run the checks that are too slow for CI (requires root; takes hours)
 	$(MAKE) e2e ON_ENVOY=.
 	$(MAKE) meshes soak istio-tests release
+	$(MAKE) istio-releases
 	GOWAYPOINT_LAB_NEWEST=1 $(MAKE) lab
 	$(MAKE) bench-full
 
@@ -125,7 +126,7 @@ mutants: ## Inject bugs and list those that no test catches; options: SEED, ARGS
 	@# An injected bug can make a test allocate without bound. The limit is in KiB.
 	cd e2e/mutants && ulimit -v 12000000 && CGO_ENABLED=0 go run . -seed $(SEED) $(ARGS)
 
-lab: ## Test with a real API server and istiod on this machine (requires root)
+lab: ## Test with a real API server and istiod on this machine (requires root and pip)
 	e2e/lab/build.sh
 	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 30m ./lab/...
 
@@ -153,9 +154,14 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 	$(ISTIO) gowaypoint -reports $(REPORTS)
 	cd e2e/gatewayapi && go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
 
+istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
+	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake
+	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 go test -tags $(TAG),lab -count=1 -v -timeout 1h -run TestWaypoint ./lab
+
 # Envoy's failures are published too, so only a missing report is an error.
 record: ## Refresh the stored results of Envoy and older Istio releases (requires root and pip)
 	cd e2e && go test -count=1 -timeout 1h ./istiod -run TestParity -args -record
+	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -timeout 1h -run TestStoreXDS ./fake
 	rm -f $(REPORTS)/envoy*.yaml $(REPORTS)/istio-envoy.yaml
 	$(SUITE) envoy || test -s reports/envoy.yaml
 	$(ISTIO) envoy -reports $(REPORTS)
@@ -175,7 +181,7 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 # The Go modules, and the build tags that enable all of their tests.
 MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
 TAGS_. := --build-tags $(TAG),luajit
-TAGS_e2e := --build-tags $(TAG),lab,envoy,zipkin,prometheus
+TAGS_e2e := --build-tags $(TAG),lab,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 

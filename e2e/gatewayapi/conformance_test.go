@@ -69,7 +69,7 @@ func TestConformance(t *testing.T) {
 	image := lab.WaypointImage
 	if *proxyName == "envoy" {
 		image = images.EnvoyImageName
-		if substitutes[image], err = images.EnvoyProxyImage(ctx); err != nil {
+		if substitutes[image], err = lab.EnvoyImage(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}

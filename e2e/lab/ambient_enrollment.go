@@ -181,7 +181,7 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 		return nil, err
 	}
 	ca := ztun.CA{
-		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: "istiod.istio-system.svc",
+		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: l.istiodHost(),
 		RootPEM: root, ClusterID: clusterID,
 	}
 	return ca.FetchIdentity(ctx, FormatSPIFFEID(namespace, serviceAccount), token, certificateTTL)

@@ -91,6 +91,9 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
 		t.Errorf("logs: %q, %v", logs, err)
 	}
+	if s.release != "" {
+		return // istioctl is of another version
+	}
 	// istioctl reaches istiod through a port that is forwarded to istiod's
 	// mirror pod.
 	out, err = s.Istioctl(ctx, "proxy-status")
@@ -105,7 +108,11 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 }
 
 func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
-	out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", testNamespace, "--for", "all", "--enroll-namespace")
+	args := []string{"waypoint", "apply", "-n", testNamespace, "--for", "all", "--enroll-namespace"}
+	if s.release != "" {
+		args = append(args, "--revision", s.revision)
+	}
+	out, err := s.Istioctl(ctx, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,8 +122,9 @@ func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 		if err != nil {
 			return fmt.Errorf("istiod's Deployment: %w", err)
 		}
-		if image := d.Spec.Template.Spec.Containers[0].Image; image == WaypointImage {
-			return fmt.Errorf("the image is ours already: %s", image)
+		s.defaultProxyImage = d.Spec.Template.Spec.Containers[0].Image
+		if s.defaultProxyImage == WaypointImage {
+			return fmt.Errorf("the image is ours already: %s", WaypointImage)
 		}
 		if _, err := s.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
 			metav1.GetOptions{}); err != nil {

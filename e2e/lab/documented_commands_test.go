@@ -57,7 +57,7 @@ var (
 	docManifestPattern  = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
 	docSavedFilePattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
 	docCommandPattern   = regexp.MustCompile(
-		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
+		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|preflight|status|tap|top)|until kubectl) .*|make image)$`)
 	docRequestPattern = regexp.MustCompile(
 		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )

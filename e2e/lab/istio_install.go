@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,10 +17,33 @@ import (
 )
 
 const (
-	nodeName             = "lab-node"
-	istioSystemNamespace = "istio-system"
-	istiodPodName        = "istiod-lab"
+	nodeName      = "lab-node"
+	istiodPodName = "istiod-lab"
 )
+
+// An installation says which Istio the lab installs, and where.
+type installation struct {
+	release                  string // empty for the version in go.mod
+	istioNamespace, revision string
+}
+
+// chooseInstallation returns Istio's default layout, unless a release is
+// selected. That run also tests that nothing depends on the default.
+func chooseInstallation() installation {
+	release := os.Getenv(envRelease)
+	if release == "" {
+		return installation{istioNamespace: "istio-system", revision: "default"}
+	}
+	return installation{release, "mesh-system", strings.ReplaceAll("v"+release, ".", "-")}
+}
+
+// istiodService returns the name of istiod's Service and service account.
+func (i installation) istiodService() string {
+	return strings.TrimSuffix("istiod-"+i.revision, "-default")
+}
+
+// istiodHost returns the name at which pods reach istiod.
+func (i installation) istiodHost() string { return i.istiodService() + "." + i.istioNamespace + ".svc" }
 
 // skippedManifestKinds lists the kinds of Kubernetes objects in istioctl's
 // output that are not installed in the test cluster. Istio's workloads run as
@@ -43,6 +68,12 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 	arguments := []string{
 		"manifest", "generate", "--set", "profile=ambient", "--set", "meshConfig.accessLogFile=/dev/stdout",
 	}
+	if l.release != "" {
+		// istioctl refuses charts and values of another version without --force.
+		arguments = append(arguments, "--force", "--manifests", filepath.Join(l.kubernetes.toolsDir, "manifests")+"/")
+		values = append(values, "revision="+l.revision, "namespace="+l.istioNamespace,
+			"values.global.istioNamespace="+l.istioNamespace)
+	}
 	for _, value := range values {
 		arguments = append(arguments, "--set", value)
 	}
@@ -55,7 +86,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		return err
 	}
 	install := []*unstructured.Unstructured{{Object: map[string]any{
-		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": istioSystemNamespace},
+		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": l.istioNamespace},
 	}}}
 	for _, o := range objects {
 		if !skippedManifestKinds[o.GetKind()] {
@@ -68,10 +99,10 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 
 	// Represent the istiod process as a mirror pod, so that its Service has an
 	// endpoint and istioctl can forward ports to it.
-	_, err = l.KubeClient.CoreV1().Pods(istioSystemNamespace).Create(ctx, &corev1.Pod{
+	_, err = l.KubeClient.CoreV1().Pods(l.istioNamespace).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        istiodPodName,
-			Labels:      map[string]string{"app": "istiod", "istio": "pilot", "istio.io/rev": "default"},
+			Labels:      map[string]string{"app": "istiod", "istio": "pilot", "istio.io/rev": l.revision},
 			Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "lab"},
 		},
 		Spec: corev1.PodSpec{
@@ -91,9 +122,10 @@ func (l *Lab) StartIstiod(ctx context.Context, settings ...string) error {
 		"--log_output_level=default:info", "--ctrlz_port=0")
 	// These variables match istiod's Deployment.
 	cmd.Env = append(cmd.Env,
-		"POD_NAME="+istiodPodName, "POD_NAMESPACE="+istioSystemNamespace, "SERVICE_ACCOUNT=istiod", "REVISION=default",
+		"POD_NAME="+istiodPodName, "POD_NAMESPACE="+l.istioNamespace, "SERVICE_ACCOUNT="+l.istiodService(),
+		"REVISION="+l.revision,
 		"CLUSTER_ID="+clusterID, "PILOT_CERT_PROVIDER=istiod", "PILOT_ENABLE_AMBIENT=true", "PILOT_TRACE_SAMPLING=1",
-		"PILOT_ENABLE_ANALYSIS=false", "CA_TRUSTED_NODE_ACCOUNTS=istio-system/ztunnel", "PLATFORM=")
+		"PILOT_ENABLE_ANALYSIS=false", "CA_TRUSTED_NODE_ACCOUNTS="+l.istioNamespace+"/ztunnel", "PLATFORM=")
 	cmd.Env = append(cmd.Env, settings...)
 	var err error
 	if l.istiod, err = startProcess("istiod", cmd); err != nil {

@@ -102,7 +102,7 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 		{"experimental envoy-stats PROXY", "server.state"},
 		{"experimental envoy-stats PROXY -o prom", "istio_build"},
 		{"experimental describe pod PROXY", "Pod: "},
-		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + istioSystemNamespace, "Done"},
+		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + s.istioNamespace, "Done"},
 	} {
 		out, err := s.Istioctl(ctx, strings.Fields(strings.Replace(c.command, "PROXY", proxy, 1))...)
 		if err != nil {

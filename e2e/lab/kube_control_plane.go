@@ -31,11 +31,12 @@ const (
 	clusterID = "Kubernetes"
 )
 
-// apiServerTokenFileContents lists the API server's users by token. All clients
+// tokenFileFormat lists the API server's users by token. All clients
 // except istiod use the admin token. istiod has only the permissions of its
 // service account, so that the RBAC rules in Istio's manifests are tested too.
-const apiServerTokenFileContents = `admin-token,admin,admin,system:masters
-istiod-token,system:serviceaccount:istio-system:istiod,istiod,"system:serviceaccounts,system:serviceaccounts:istio-system,system:authenticated"
+// The arguments are the namespace and the name of that account.
+const tokenFileFormat = `admin-token,admin,admin,system:masters
+istiod-token,system:serviceaccount:%[1]s:%[2]s,istiod,"system:serviceaccounts,system:serviceaccounts:%[1]s,system:authenticated"
 `
 
 // enabledControllers lists the controllers that waypoints and applications
@@ -56,14 +57,15 @@ type kubeControlPlane struct {
 }
 
 // start starts etcd, the API server and the controller manager.
-func (k *kubeControlPlane) start() error {
+func (k *kubeControlPlane) start(istio installation) error {
 	dir := filepath.Join(stateDir, "kubernetes")
 	key, err := writeServiceAccountKey(dir)
 	if err != nil {
 		return err
 	}
 	tokenFile := filepath.Join(dir, "tokens.csv")
-	if err := os.WriteFile(tokenFile, []byte(apiServerTokenFileContents), 0o600); err != nil {
+	tokens := fmt.Appendf(nil, tokenFileFormat, istio.istioNamespace, istio.istiodService())
+	if err := os.WriteFile(tokenFile, tokens, 0o600); err != nil {
 		return err
 	}
 

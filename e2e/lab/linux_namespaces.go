@@ -29,6 +29,10 @@ const (
 // of a static waypoint binary to use instead of building cmd/waypoint.
 const envWaypointBinary = "GOWAYPOINT_LAB_WAYPOINT"
 
+// envRelease names the environment variable that selects an Istio release, such
+// as 1.27, instead of the one in go.mod.
+const envRelease = "GOWAYPOINT_LAB_ISTIO"
+
 // envArtifactsDir names the environment variable that holds the directory to
 // which all logs are copied.
 const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
@@ -45,6 +49,8 @@ const stateDir = "/run/lab"
 type GoBinaryForTestImage struct {
 	Name          string // file name of the binary
 	GoPackagePath string
+	// ModuleDir, if set, is another module to build it in, relative to e2e.
+	ModuleDir string
 }
 
 // Path returns the path of the built program. It is valid only in the tests
@@ -127,6 +133,9 @@ func buildPrograms(programs string, extraPrograms []GoBinaryForTestImage) (tools
 	}
 	e2e := strings.TrimSpace(string(found))
 	script := exec.Command(filepath.Join(e2e, "lab", "build.sh"))
+	if release := os.Getenv(envRelease); release != "" {
+		script = exec.Command(filepath.Join(e2e, "lab", "build-release.sh"), release)
+	}
 	script.Stderr = os.Stderr
 	out, err := script.Output()
 	if err != nil {
@@ -157,6 +166,9 @@ func buildPrograms(programs string, extraPrograms []GoBinaryForTestImage) (tools
 	for _, program := range extraPrograms {
 		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", filepath.Join(programs, program.Name),
 			program.GoPackagePath)
+		if program.ModuleDir != "" {
+			cmd.Dir = filepath.Join(e2e, program.ModuleDir)
+		}
 		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("building %s: %w", program.GoPackagePath, err)

@@ -32,6 +32,7 @@ type meshTest struct {
 	httpVIP                    string        // helloworld's VIP and HTTP port
 	tcpVIP, grpcVIP            string        // helloworld's VIP and other ports
 	waypointClient             PodMeshDialer // from clientPod through the waypoint
+	defaultProxyImage          string        // of a waypoint without an annotation
 }
 
 // deploymentYAML returns a Deployment with one replica and a dedicated service

@@ -4,12 +4,26 @@ package lab
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-func TestMain(m *testing.M) { os.Exit(Main(m)) }
+func TestMain(m *testing.M) {
+	if _, err := envoy.Binary(context.Background()); err != nil { // the lab has no network
+		fmt.Fprintln(os.Stderr, "lab:", err)
+		os.Exit(1)
+	}
+	os.Exit(Main(m, EnvoyPrograms()...))
+}
+
+type step struct {
+	name string
+	run  func(context.Context, *testing.T)
+}
 
 // TestWaypoint runs the end-to-end waypoint tests in sequence on one test
 // cluster. The first steps build the mesh, and the test stops if one of them
@@ -29,10 +43,6 @@ func TestWaypoint(t *testing.T) {
 		}
 	}()
 
-	type step struct {
-		name string
-		run  func(context.Context, *testing.T)
-	}
 	for _, step := range []step{
 		{"an ambient namespace with helloworld v1 and v2", s.deployHelloworld},
 		{"pods of the mesh answer over HBONE", s.testDirectHBONE},
@@ -45,7 +55,7 @@ func TestWaypoint(t *testing.T) {
 		}
 	}
 	defer s.waypointClient.Close()
-	for _, step := range []step{
+	steps := []step{
 		{"istioctl sees the proxy in sync", s.testProxyStatus},
 		{"istioctl shows its configuration", s.testProxyConfigCommands},
 		{"istioctl shows its policies", s.testAuthzCheckCommand},
@@ -69,13 +79,18 @@ func TestWaypoint(t *testing.T) {
 		{"the waypoint is replaced while requests flow", s.testRollingRestart},
 		{"certificates rotate while requests flow", s.testCertificateRotation},
 		{"the access logs tell of no error", s.testAccessLogsHaveNoErrors},
+		{"Envoy is replaced and restored while requests flow", s.testSwitchFromEnvoy},
 		{"a service account gets a waypoint of its own", s.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", s.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", s.testOperatorCommands},
 		{"the API server takes what the chart makes", s.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},
 		{"a service spans two networks", s.testMultiNetworkService},
-	} {
+	}
+	if s.release != "" {
+		steps = s.releaseSteps()
+	}
+	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -56,6 +57,7 @@ type Lab struct {
 	KubeClient *clientset.Clientset // authenticated as system:masters
 	PodRunner  *runner.Runner
 
+	installation
 	kubernetes            *kubeControlPlane
 	istiod                *controlPlaneProcess
 	manifests             *manifestClient
@@ -89,7 +91,7 @@ func StartClusterWithOptions(
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	l := &Lab{
 		logf: logf, stop: stop, trafficCaptureEnabled: options.CaptureTraffic,
-		kubernetes: &kubeControlPlane{toolsDir: tools},
+		kubernetes: &kubeControlPlane{toolsDir: tools}, installation: chooseInstallation(),
 	}
 	defer func() {
 		if err != nil {
@@ -103,7 +105,7 @@ func StartClusterWithOptions(
 	began := time.Now()
 	step := func(message string) { logf("%5.1fs %s", time.Since(began).Seconds(), message) }
 
-	if err := l.kubernetes.start(); err != nil {
+	if err := l.kubernetes.start(l.installation); err != nil {
 		return nil, err
 	}
 	step("Kubernetes is up")
@@ -124,7 +126,7 @@ func StartClusterWithOptions(
 	l.PodRunner = &runner.Runner{
 		Client: l.KubeClient, NodeName: nodeName, Network: network,
 		StateDir: filepath.Join(stateDir, "node"), Logf: logf,
-		Images: defaultImages(), ExtraHostsEntries: hostsFileEntries(), AttachPodNetwork: l.enrollPod,
+		Images: defaultImages(), ExtraHostsEntries: l.hostsFileEntries(), AttachPodNetwork: l.enrollPod,
 	}
 	maps.Copy(l.PodRunner.Images, options.ExtraImages)
 	if l.services, err = watchServices(running, l.KubeClient); err != nil {
@@ -245,8 +247,9 @@ func defaultImages() map[string]runner.Image {
 
 // hostsFileEntries returns the /etc/hosts line that replaces DNS. Pods look up
 // only istiod's name.
-func hostsFileEntries() string {
-	return fmt.Sprintf("%s istiod.istio-system.svc istiod.istio-system.svc.cluster.local istiod.istio-system\n", nodeIP)
+func (i installation) hostsFileEntries() string {
+	host := i.istiodHost()
+	return fmt.Sprintf("%s %s %[2]s.cluster.local %s\n", nodeIP, host, strings.TrimSuffix(host, ".svc"))
 }
 
 // copyFiles copies the files of one directory (the first argument) into another

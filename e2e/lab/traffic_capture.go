@@ -21,7 +21,7 @@ import (
 // arrived.
 func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	metadata, err := structpb.NewStruct(map[string]any{
-		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystemNamespace, "NODE_NAME": nodeName,
+		"CLUSTER_ID": clusterID, "NAMESPACE": l.istioNamespace, "NODE_NAME": nodeName,
 	})
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	client, err := xdsclient.New(xdsclient.Config{
 		Target: net.JoinHostPort(nodeIP, "15010"), Plaintext: true,
 		Node: &corev3.Node{
-			Id: "ztunnel~" + nodeIP + "~ztunnel-lab." + istioSystemNamespace + "~" + istioSystemNamespace +
+			Id: "ztunnel~" + nodeIP + "~ztunnel-lab." + l.istioNamespace + "~" + l.istioNamespace +
 				".svc.cluster.local",
 			Metadata: metadata,
 		},

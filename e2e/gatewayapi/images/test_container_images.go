@@ -25,13 +25,6 @@ var (
 	echoBasicProgram  = lab.GoBinaryForTestImage{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
 )
 
-// These executables go into the container image that substitutes for Istio's
-// Envoy-based proxy image.
-var (
-	pilotAgentProgram        = lab.GoBinaryForTestImage{Name: "pilot-agent", GoPackagePath: "istio.io/istio/pilot/cmd/pilot-agent"}
-	plainEnvoyWrapperProgram = lab.GoBinaryForTestImage{Name: "stock", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
-)
-
 // PrometheusProgram is the program that the [PrometheusServerImage] image runs.
 var PrometheusProgram = lab.GoBinaryForTestImage{
 	Name: "prometheus", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
@@ -39,11 +32,11 @@ var PrometheusProgram = lab.GoBinaryForTestImage{
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
-// programs of the [EnvoyProxyImage] image.
+// programs of the [lab.EnvoyImage] image.
 func RequiredPrograms(withEnvoy bool) []lab.GoBinaryForTestImage {
 	programs := []lab.GoBinaryForTestImage{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
-		programs = append(programs, pilotAgentProgram, plainEnvoyWrapperProgram)
+		programs = append(programs, lab.EnvoyPrograms()...)
 	}
 	return programs
 }
@@ -61,7 +54,7 @@ func DownloadIptablesAndEnvoy(ctx context.Context, withEnvoy bool) error {
 }
 
 // EnvoyImageName is the name by which annotations refer to the image that
-// [EnvoyProxyImage] returns.
+// [lab.EnvoyImage] returns.
 const EnvoyImageName = "gowaypoint.lab/istio-proxy:test"
 
 // IstioEchoServer returns the container image of Istio's echo server, with the
@@ -88,26 +81,6 @@ func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 		Entrypoint:          []string{"/echo-basic"},
 		HostFileByImagePath: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
 	})
-}
-
-// EnvoyProxyImage returns a substitute for Istio's proxy container image. It
-// contains Istio's pilot-agent and an upstream Envoy build, which lacks Istio's
-// extensions.
-func EnvoyProxyImage(ctx context.Context) (runner.Image, error) {
-	binary, err := envoy.Binary(ctx)
-	if err != nil {
-		return runner.Image{}, err
-	}
-	bootstrap, err := PathInIstioModule(ctx, "tools/packaging/common/envoy_bootstrap.json")
-	if err != nil {
-		return runner.Image{}, err
-	}
-	return addSharedLibrariesToImage(runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"},
-		HostFileByImagePath: map[string]string{
-			"/usr/local/bin/pilot-agent": pilotAgentProgram.Path(), "/usr/local/bin/envoy": plainEnvoyWrapperProgram.Path(),
-			"/usr/local/bin/stock-envoy":                     binary,
-			"/var/lib/istio/envoy/envoy_bootstrap_tmpl.json": bootstrap,
-		}})
 }
 
 // PrometheusServerImage returns the image of a minimal Prometheus server that

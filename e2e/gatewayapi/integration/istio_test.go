@@ -177,7 +177,7 @@ func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image
 	}
 	echo, err := images.IstioEchoServer(ctx)
 	add("gowaypoint.lab/app:test", echo, err)
-	envoy, err := images.EnvoyProxyImage(ctx)
+	envoy, err := lab.EnvoyImage(ctx)
 	add(images.EnvoyImageName, envoy, err)
 	prometheus, err := images.PrometheusServerImage()
 	add("quay.io/prometheus/prometheus:v3.10.0", prometheus, err)

@@ -51,6 +51,8 @@ type Runner struct {
 	AttachPodNetwork func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
 	Logf             func(format string, args ...any)
 
+	imagesMu sync.Mutex // guards Images while Run is running
+
 	mu   sync.Mutex
 	pods map[types.UID]*pod
 	// lastContainerExitByPod holds the last exit of each pod's first container,
@@ -254,9 +256,23 @@ func (r *Runner) openLog(namespace, name string) (*os.File, error) {
 	return os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 }
 
+// AddImage makes an image available to new containers until remove is called.
+func (r *Runner) AddImage(name string, image Image) (remove func()) {
+	r.imagesMu.Lock()
+	defer r.imagesMu.Unlock()
+	r.Images[name] = image
+	return func() {
+		r.imagesMu.Lock()
+		defer r.imagesMu.Unlock()
+		delete(r.Images, name)
+	}
+}
+
 // lookupImage returns the entry in r.Images for name.
 func (r *Runner) lookupImage(name string) (Image, error) {
+	r.imagesMu.Lock()
 	image, ok := r.Images[name]
+	r.imagesMu.Unlock()
 	if !ok {
 		return Image{}, fmt.Errorf("image %q is not known to the pod runner", name)
 	}
