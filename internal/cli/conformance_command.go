@@ -64,12 +64,18 @@ test could not be completed.`,
   waypoint conformance -n shop --probe Service/shop/echo -o junit > report.xml`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f.Gateway = f.namespace + "/" + cmp.Or(strings.Join(args, ""), "waypoint")
+			gateway := cmp.Or(strings.Join(args, ""), "waypoint")
+			if len(f.manifestFiles) == 0 {
+				f.cluster.resolveNamespace(cmd, gateway)
+			}
+			f.namespace = cmp.Or(f.namespace, "default")
+			f.Gateway = f.namespace + "/" + gateway
 			return f.run(cmd)
 		},
 	}
 	p := c.Flags()
-	p.StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the Gateway")
+	p.StringVarP(&f.namespace, "namespace", "n", "",
+		`namespace of the Gateway (default: that of the kubeconfig context, or "default" with -f)`)
 	p.StringSliceVar(&f.Services, "for", nil, "Services to test, as Service/NAMESPACE/NAME (default: all that use "+
 		"the waypoint)")
 	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
@@ -290,6 +296,7 @@ func (f *conformanceFlags) newClient(
 
 func newConformanceMatrixCommand() *cobra.Command {
 	var namespace string
+	var cluster clusterFlags
 	c := &cobra.Command{
 		Use:   "matrix [GATEWAY]",
 		Short: "Generate test policies and Services for waypoint conformance",
@@ -302,12 +309,13 @@ names start with "` + conformance.GeneratedResourceNamePrefix + `".`,
   waypoint conformance matrix -n shop | kubectl delete -f -`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, err := fmt.Fprint(cmd.OutOrStdout(),
-				conformance.GenerateTestPoliciesAndServices(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
+			gateway := cmp.Or(strings.Join(args, ""), "waypoint")
+			cluster.resolveNamespace(cmd, gateway)
+			_, err := fmt.Fprint(cmd.OutOrStdout(), conformance.GenerateTestPoliciesAndServices(namespace, gateway))
 			return err
 		},
 	}
-	c.Flags().StringVarP(&namespace, "namespace", "n", "default", "namespace of the Gateway and of the generated "+
-		"resources")
+	c.Flags().StringVarP(&namespace, "namespace", "n", "", namespaceHelp)
+	cluster.register(c)
 	return c
 }

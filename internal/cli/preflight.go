@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -83,9 +82,7 @@ func (f *preflightFlags) checkCluster(cmd *cobra.Command, gateway string) error 
 	case cmd.Flags().Changed("image") && !strings.Contains(f.Image, "/"):
 		return usageError{fmt.Errorf("invalid --image %q: must contain a slash, or Istio ignores it", f.Image)}
 	}
-	if !f.allNamespaces {
-		f.Namespace = cmp.Or(f.Namespace, "default") // as for the other commands
-	}
+	f.cluster.resolveNamespace(cmd, gateway)
 	f.Kubectl = f.cluster.kubectlCommand()
 	f.Gateway = gateway
 	r, err := preflight.CheckCluster(cmd.Context(), f.ClusterOptions)

@@ -26,7 +26,8 @@ type rolloutFlags struct {
 }
 
 func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
-	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "", namespaceHelp)
+	c.PreRun = func(c *cobra.Command, args []string) { f.cluster.resolveNamespace(c, strings.Join(args, "")) }
 	f.cluster.register(c)
 	return c
 }

@@ -29,9 +29,15 @@ func allCommands(c *cobra.Command) []*cobra.Command {
 // runCommand runs the command line and returns its output and exit code.
 func runCommand(t *testing.T, args ...string) (string, int) {
 	t.Helper()
+	return runRoot(t, newRootCommand(), "", args...)
+}
+
+// runRoot is like runCommand, with the given root command and standard input.
+func runRoot(t *testing.T, root *cobra.Command, stdin string, args ...string) (string, int) {
+	t.Helper()
 	var out bytes.Buffer
-	root := newRootCommand()
 	root.SetArgs(args)
+	root.SetIn(strings.NewReader(stdin))
 	root.SetOut(&out)
 	root.SetErr(&out)
 	code := execute(t.Context(), root)
@@ -94,7 +100,8 @@ func TestClusterFlagsReachKubectl(t *testing.T) {
 	}
 	for _, c := range allCommands(newRootCommand()) {
 		args, known := required[c.Name()]
-		if !known && c.Flags().Lookup("kubectl") == nil {
+		// The matrix command works without a cluster.
+		if !known && c.Flags().Lookup("kubectl") == nil || c.Name() == "matrix" {
 			continue
 		}
 		line := strings.Fields(c.Name() + " " + args + " --context lab --kubeconfig lab.yaml")

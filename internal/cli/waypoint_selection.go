@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 	"unicode"
 
 	"github.com/spf13/cobra"
@@ -24,7 +26,9 @@ const adminPort = replicas.AdminPort
 const waypointSelectionHelp = `With -n or GATEWAY, the command uses kubectl to connect to all of the waypoint's
 pods, and follows them as they start and stop. GATEWAY defaults to the namespace's
 only waypoint, or to "waypoint". You need permission to list pods and to create
-pods/portforward. Otherwise, the command reads the single admin port at --admin.`
+pods/portforward. Otherwise, the command reads the single admin port at --admin,
+such as the demo's. If that flag is not set and nothing listens there, it uses
+the namespace of the kubeconfig context.`
 
 // waypointSelectionFlags holds the flags that select the waypoint for the top,
 // tap and dashboard commands.
@@ -34,7 +38,7 @@ type waypointSelectionFlags struct {
 }
 
 func (f *waypointSelectionFlags) register(c *cobra.Command) {
-	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "", namespaceHelp)
 	f.kubeClusterFlags.register(c)
 }
 
@@ -57,7 +61,21 @@ func (f *waypointSelectionFlags) adminURL(c *cobra.Command, args []string) (stri
 	if err != nil {
 		return "", usageError{fmt.Errorf("--admin: %w", err)}
 	}
+	if !c.Flags().Changed("admin") && !isListening(strings.TrimPrefix(base, "http://")) {
+		if _, err := contextNamespace(c.Context(), f.kubeClusterFlags.kubectlCommand()); err == nil {
+			return "", nil
+		}
+	}
 	return base, nil
+}
+
+// isListening reports whether a local address accepts connections.
+func isListening(address string) bool {
+	conn, err := net.DialTimeout("tcp", address, time.Second)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }
 
 // connectToWaypointPodsAndRun connects to the replicas of the selected
@@ -74,7 +92,9 @@ func (f *waypointSelectionFlags) connectToWaypointPodsAndRun(
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 
-	set, err := replicas.ConnectAndWatchGatewayPods(ctx, f.kubeClusterFlags.kubectlCommand(), f.namespace, strings.Join(args, ""))
+	gateway := strings.Join(args, "")
+	f.kubeClusterFlags.resolveNamespace(c, gateway)
+	set, err := replicas.ConnectAndWatchGatewayPods(ctx, f.kubeClusterFlags.kubectlCommand(), f.namespace, gateway)
 	if err == nil {
 		defer set.Close()
 		err = action(ctx, set)

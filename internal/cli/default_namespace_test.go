@@ -1,0 +1,61 @@
+//go:build unix
+
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+)
+
+// clusterCommandArgs has the required arguments of the commands that run
+// kubectl.
+var clusterCommandArgs = map[string]string{
+	"apply": "--service-account cart --image a/b", "canary": "0% --service-account cart", "delete": "waypoint",
+}
+
+// TestDefaultNamespace verifies the namespace that every command with kubectl
+// flags uses without -n.
+func TestDefaultNamespace(t *testing.T) {
+	const (
+		config   = "jsonpath={.contexts[0].context.namespace}"
+		gateways = "gateways.gateway.networking.k8s.io -n default"
+		pods     = "json pods -n default"
+		none     = `{"items": []}`
+		gateway  = `{"items": [{"metadata": {"name": "waypoint"}, "spec": {"gatewayClassName": "istio-waypoint"}}]}`
+		ingress  = `{"items": [{"metadata": {"name": "ingress"}, "spec": {"gatewayClassName": "istio"}}]}`
+		pod      = `{"items": [{"metadata": {"labels": {"gateway.networking.k8s.io/gateway-name": "waypoint"}}},
+			{"spec": {"serviceAccountName": "cart"}}]}`
+		fromContext = "Using namespace shop, from the kubeconfig context."
+		warning     = "warning: using namespace default, because it has "
+	)
+	for name, test := range map[string]struct {
+		outputs              map[string]string
+		flags, want, message string
+	}{
+		"context":        {map[string]string{config: "shop", gateways: ingress, pods: none}, "", "shop", fromContext},
+		"forbidden":      {map[string]string{config: "shop"}, "", "shop", fromContext},
+		"no namespace":   {map[string]string{config: ""}, "", "default", "Using namespace default."},
+		"no context":     {nil, "", "default", "Using namespace default."},
+		"default wins":   {map[string]string{config: "shop", gateways: gateway, pods: pod}, "", "default", warning},
+		"only pods":      {map[string]string{config: "shop", pods: pod}, "", "default", warning},
+		"flag overrides": {map[string]string{config: "shop", gateways: gateway, pods: pod}, "-n web", "web", ""},
+	} {
+		fake := strings.Join(kubectltest.Fake(t, test.outputs), ",")
+		for _, c := range allCommands(newRootCommand()) {
+			if c.Flags().Lookup("kubectl") == nil {
+				continue
+			}
+			root := newRootCommand()
+			line := c.CommandPath() + " " + clusterCommandArgs[c.Name()] + " " + test.flags
+			out, _ := runRoot(t, root, "", append(strings.Fields(line)[1:], "--kubectl", fake)...)
+			ran, _, _ := root.Find(strings.Fields(c.CommandPath())[1:])
+			got := ran.Flags().Lookup("namespace").Value.String()
+			if got != test.want || !strings.HasPrefix(out, test.message) {
+				t.Errorf("%s: %s used namespace %q and printed %q; want %q and %q", name, line, got, out,
+					test.want, test.message)
+			}
+		}
+	}
+}
