@@ -83,10 +83,10 @@ func (g *generator) maybe(percent int, of ...string) string {
 	return g.pick(of...)
 }
 
-// several returns one or two results of f, joined by commas.
-func (g *generator) several(f func() string) string {
+// several returns from one to most results of f, joined by commas.
+func (g *generator) several(most int, f func() string) string {
 	var all []string
-	for range 1 + g.IntN(2) {
+	for range 1 + g.IntN(most) {
 		all = append(all, f())
 	}
 	return join(all...)
@@ -147,7 +147,7 @@ func (g *generator) addGateways() {
 		g.add("Gateway", "edge/edge", "", "gatewayClassName: istio, listeners: [{name: http, port: 80, protocol: HTTP, "+
 			"allowedRoutes: {namespaces: {from: All}}}]")
 		for _, name := range []string{"shop/in-b", "shop/in-a"}[:1+g.IntN(2)] {
-			rules := g.several(func() string { return g.httpRouteRule(true) })
+			rules := g.several(2, func() string { return g.httpRouteRule(true) })
 			g.add("HTTPRoute", name, "", "parentRefs: [{name: edge, namespace: edge}], rules: ["+
 				rules+", {backendRefs: [{name: cart, port: 80}]}]")
 		}
@@ -200,7 +200,7 @@ func (g *generator) addRoutes() {
 	}
 	httpRoute := func(name, parent string) {
 		g.add("HTTPRoute", name, "", fmt.Sprintf("parentRefs: [{group: '', kind: Service, namespace: shop, %s}], rules: [%s]",
-			parent, join(g.several(func() string { return g.httpRouteRule(false) }),
+			parent, join(g.several(2, func() string { return g.httpRouteRule(false) }),
 				g.maybe(70, "{backendRefs: [{name: cart, namespace: shop, port: 80}]}"))))
 	}
 	switch g.IntN(10) {
@@ -216,7 +216,7 @@ func (g *generator) addRoutes() {
 		g.add("VirtualService", g.pick("shop/v", "shop/v", "shop/v", "web/v"), "", "hosts: ["+
 			g.pick("cart", "cart.shop.svc.cluster.local", "admin.shop.svc.cluster.local",
 				"legacy.example")+"], http: ["+
-			join(g.several(func() string { return g.virtualServiceRule(subsets) }),
+			join(g.several(2, func() string { return g.virtualServiceRule(subsets) }),
 				g.maybe(70, "{route: [{destination: {host: cart.shop.svc.cluster.local}}]}"))+"]")
 	}
 }
@@ -342,7 +342,7 @@ func (g *generator) addPolicy(name string) {
 		}
 		return "{" + join(from, to, g.maybe(15, "when: [{key: 'request.headers[x-role]', values: [admin]}]")) + "}"
 	}
-	rules := "rules: [" + g.several(rule) + "]"
+	rules := "rules: [" + g.several(2, rule) + "]"
 	if action == "ALLOW" && g.chance(8) {
 		rules = ""
 	}
