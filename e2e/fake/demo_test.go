@@ -131,8 +131,10 @@ func manifestsForDemo(t *testing.T, own string) (text string, accounts, backends
 	if !supported {
 		backends = nil
 	}
-	all := testutil.Must(objects.toYAML(func(*unstructured.Unstructured) bool { return true }))
-	return text + "---\n" + all, accounts, backends
+	for _, key := range objects.orderedKeys {
+		text += "---\n" + string(testutil.Must(objects.objects[key].MarshalJSON()))
+	}
+	return text, accounts, backends
 }
 
 // canSendToDemo reports whether r is an ordinary HTTP request to a Service.
