@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -116,9 +117,6 @@ test could not be completed.`,
 }
 
 func (f *conformanceFlags) run(cmd *cobra.Command) error {
-	if f.outputFormat != "text" && f.outputFormat != "json" && f.outputFormat != "junit" {
-		return usageError{fmt.Errorf("invalid --output %q: must be text, json or junit", f.outputFormat)}
-	}
 	if (f.caCertFile == "") != (f.caKeyFile == "") {
 		return usageError{errors.New("--ca-cert and --ca-key must be used together")}
 	}
@@ -212,7 +210,7 @@ func (f *conformanceFlags) buildRequestPlan(
 ) (*conformance.TestRequestPlan, error) {
 	var err error
 	if f.SourceIP, err = netip.ParseAddr(f.sourceIP); err != nil {
-		return nil, fmt.Errorf("--from: %w", err)
+		return nil, fmt.Errorf("invalid --from %q: must be an IP address", f.sourceIP)
 	}
 	var set *manifest.Set
 	if len(f.manifestFiles) > 0 {
@@ -295,7 +293,7 @@ func (f *conformanceFlags) newClient(
 }
 
 func newConformanceMatrixCommand() *cobra.Command {
-	var namespace string
+	var namespace, output string
 	var cluster clusterFlags
 	c := &cobra.Command{
 		Use:   "matrix [GATEWAY]",
@@ -311,11 +309,25 @@ names start with "` + conformance.GeneratedResourceNamePrefix + `".`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			gateway := cmp.Or(strings.Join(args, ""), "waypoint")
 			cluster.resolveNamespace(cmd, gateway)
-			_, err := fmt.Fprint(cmd.OutOrStdout(), conformance.GenerateTestPoliciesAndServices(namespace, gateway))
-			return err
+			manifests := conformance.GenerateTestPoliciesAndServices(namespace, gateway)
+			if output != "json" {
+				_, err := fmt.Fprint(cmd.OutOrStdout(), manifests)
+				return err
+			}
+			var items []json.RawMessage
+			for document := range strings.SplitSeq(manifests, "\n---\n") {
+				item, err := yaml.YAMLToJSON([]byte(document))
+				if err != nil {
+					return err
+				}
+				items = append(items, item)
+			}
+			return printJSON(cmd, map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
 		},
 	}
 	c.Flags().StringVarP(&namespace, "namespace", "n", "", namespaceHelp)
+	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML) or json")
+	complete.FlagValues(c, "output", "text", "json")
 	cluster.register(c)
 	return c
 }

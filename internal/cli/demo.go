@@ -75,6 +75,9 @@ the complete mesh.`,
 			if o.GenerateTraffic && (once || initDir != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
+			if once && len(o.ManifestPaths) > 0 {
+				return usageError{errors.New("--once runs a built-in scenario and cannot be used with -f")}
+			}
 			if err := normalizeDemoAddresses(&o); err != nil {
 				return usageError{err}
 			}
@@ -83,7 +86,7 @@ the complete mesh.`,
 			}
 			if initDir != "" {
 				if err := demo.WriteDefaultManifests(initDir); err != nil {
-					return err
+					return usageError{err}
 				}
 				fmt.Fprintf(o.Out,
 					"wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)

@@ -51,7 +51,7 @@ func TestUsageErrorsExitWithCode2(t *testing.T) {
 		"preflight a b":                `Run "waypoint preflight --help" for usage`,
 		"request GET":                  `Run "waypoint request --help" for usage`,
 		"request --debug-port 1 GET x": "--debug-port 1",
-		"version -o yaml":              "must be json",
+		"version -o yaml":              "must be text or json",
 		"top --interval 1ms":           "at least 100ms",
 		"top --admin a:b":              "--admin",
 		"wait --url a:b":               "--url",

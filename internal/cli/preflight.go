@@ -50,9 +50,6 @@ switch (or, with --strict, differs); 2 if the input or a waypoint cannot be read
   waypoint preflight --strict envoy.json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if f.output != "" && f.output != "text" && f.output != "json" {
-				return usageError{fmt.Errorf("invalid --output %q: must be text or json", f.output)}
-			}
 			selectors := []string{"namespace", "context", "kubeconfig", "kubectl"}
 			if f.allNamespaces || slices.ContainsFunc(selectors, cmd.Flags().Changed) {
 				return f.checkCluster(cmd, strings.Join(args, ""))
@@ -111,6 +108,9 @@ func (f *preflightFlags) checkFile(cmd *cobra.Command, files []string) error {
 			return usageError{err}
 		}
 		defer func() { _ = file.Close() }() // opened read-only
+		if info, err := file.Stat(); err == nil && info.IsDir() {
+			return usageError{fmt.Errorf("%s is a directory; expected one config_dump", files[0])}
+		}
 		in, name = file, files[0]
 	}
 	d, err := preflight.ReadConfigDump(in)

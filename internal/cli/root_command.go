@@ -46,6 +46,7 @@ func Main(linkedVersion string, extensions ...extend.Extension) {
 // exit code.
 func execute(ctx context.Context, root *cobra.Command) int {
 	started := false // true once flags and arguments are valid
+	explainUsageErrors(root)
 	addPreRunHook(root, func() { started = true })
 	c, err := root.ExecuteContextC(ctx)
 	if err == nil {
@@ -55,7 +56,7 @@ func execute(ctx context.Context, root *cobra.Command) int {
 	if errors.As(err, &code) {
 		return code.ExitCode()
 	}
-	fmt.Fprintln(root.ErrOrStderr(), "Error:", err)
+	fmt.Fprintln(root.ErrOrStderr(), "Error:", errorMessage(c, err))
 	var usage usageError
 	switch {
 	case authzcmd.IsAuthzCommand(c), errors.As(err, &usage):
@@ -84,6 +85,8 @@ func addPreRunHook(c *cobra.Command, f func()) {
 // A usageError reports invalid flags, arguments or input. It makes the process
 // exit with code 2.
 type usageError struct{ error }
+
+func (e usageError) Unwrap() error { return e.error }
 
 // A silentExitError is an error that makes the process exit with that code
 // without printing a message. A command returns it after printing its own

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -56,5 +58,20 @@ func addCommandGroup(parent *cobra.Command, title string, commands ...*cobra.Com
 	for _, c := range commands {
 		c.GroupID = title
 		parent.AddCommand(c)
+	}
+}
+
+// registerJSONLines adds -o to a command that prints text or lines of JSON, and
+// --json as an alias of "-o json". Both set *enabled before the command runs.
+func registerJSONLines(c *cobra.Command, enabled *bool) {
+	output := c.Flags().StringP("output", "o", "text", "output format: text or json (one object per line)")
+	complete.FlagValues(c, "output", "text", "json")
+	c.Flags().BoolVar(enabled, "json", false, `same as "-o json"`)
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if *enabled && *output == "text" && c.Flags().Changed("output") {
+			return errors.New("--json cannot be combined with -o text")
+		}
+		*enabled = *enabled || *output == "json"
+		return nil
 	}
 }

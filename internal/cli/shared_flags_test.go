@@ -15,17 +15,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// allCommands returns c and its visible descendants, in the order of the help.
-func allCommands(c *cobra.Command) []*cobra.Command {
-	all := []*cobra.Command{c}
-	for _, sub := range c.Commands() {
-		if !sub.Hidden {
-			all = append(all, allCommands(sub)...)
-		}
-	}
-	return all
-}
-
 // runCommand runs the command line and returns its output and exit code.
 func runCommand(t *testing.T, args ...string) (string, int) {
 	t.Helper()
@@ -73,7 +62,7 @@ func TestFilenameFlagIsConsistent(t *testing.T) {
 
 func TestPreflightReadsOneFile(t *testing.T) {
 	for args, want := range map[string]string{
-		"-f missing.json":     "open missing.json",
+		"-f missing.json":     "missing.json: no such file",
 		"-f a.json -f b.json": "only one config_dump",
 		"-f a.json b.json":    "only one config_dump",
 	} {

@@ -44,7 +44,7 @@ keeps 200 of them, without their queries and header values.
 ` + waypointSelectionHelp,
 		Example: `  waypoint tap -n shop --last 20
   waypoint tap -n shop --status denied
-  waypoint tap -n shop cart-waypoint --service cart --json`,
+  waypoint tap -n shop cart-waypoint --service cart -o json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: o.run,
 	}
@@ -58,7 +58,7 @@ keeps 200 of them, without their queries and header values.
 		"show only this NAMESPACE/ACCOUNT, or clients whose identity or address contains this text")
 	f.StringVar(&o.filter.Cause, "cause", "", "show only failures with this cause, such as no_endpoints")
 	f.IntVar(&o.last, "last", 0, "print this many of the latest denied and failed requests, and exit")
-	f.BoolVar(&o.raw, "json", false, "print each request as a line of JSON")
+	registerJSONLines(c, &o.raw)
 	complete.FlagValues(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
 	complete.FlagValues(c, "cause", tap.CauseNames()...)
 	return c

@@ -38,7 +38,7 @@ client is watching, so the first figures appear after one interval.
 ` + waypointSelectionHelp,
 		Example: `  waypoint top -n shop
   waypoint top -n shop cart-waypoint --once
-  waypoint top -n shop --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
+  waypoint top -n shop --once -o json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.refreshInterval < 100*time.Millisecond {
@@ -63,7 +63,7 @@ client is watching, so the first figures appear after one interval.
 	f := c.Flags()
 	f.DurationVar(&o.refreshInterval, "interval", 2*time.Second, "refresh interval")
 	f.BoolVar(&o.printOnce, "once", false, "print the statistics for one interval and exit")
-	f.BoolVar(&o.outputJSON, "json", false, "print each interval as a line of JSON")
+	registerJSONLines(c, &o.outputJSON)
 	f.IntVar(&o.maxRows, "rows", 20, "maximum number of rows per table")
 	return c
 }
@@ -150,8 +150,8 @@ func newStatsSamplerForAdminURL(base string) trafficSampler {
 			return nil, adminUnreachableError(err)
 		}
 		var t admin.TopEndpointResponse
-		if err := json.Unmarshal(body, &t); err != nil {
-			return nil, fmt.Errorf("%s/top: %w", base, err)
+		if json.Unmarshal(body, &t) != nil {
+			return nil, fmt.Errorf("%s is not the admin port of a waypoint", base)
 		}
 		return &t, nil
 	}

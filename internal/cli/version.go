@@ -32,8 +32,6 @@ func versionCommand() *cobra.Command {
 					"version": version, "revision": buildRevision(), "golang_version": runtime.Version(),
 					"istio_version": bootstrap.IstioVersion,
 				}})
-			case output != "":
-				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
 			case short:
 				fmt.Fprintln(out, version)
 			default:
@@ -42,8 +40,8 @@ func versionCommand() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
-	complete.FlagValues(c, "output", "json")
+	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
+	complete.FlagValues(c, "output", "text", "json")
 	c.Flags().BoolVarP(&short, "short", "s", false, "print only the version number")
 	return c
 }

@@ -250,7 +250,7 @@ func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 	}
 	backends, err := mesh.BackendsByPodIP(s.opts.BackendAddrByService)
 	if err != nil {
-		return err
+		return InputError{err}
 	}
 	if err := s.destinationNode.SyncPods(mesh.Pods, backends); err != nil {
 		return err

@@ -100,8 +100,8 @@ func decodeToken(s string) (map[string]any, error) {
 func DecodeJSONObject(text string) (map[string]any, error) {
 	d := json.NewDecoder(bytes.NewReader([]byte(text)))
 	var out map[string]any
-	if err := d.Decode(&out); err != nil {
-		return nil, err
+	if d.Decode(&out) != nil {
+		return nil, errors.New(`expected a JSON object, such as {"sub": "alice"}`)
 	}
 	if _, err := d.Token(); err != io.EOF || out == nil {
 		return nil, errors.New("expected exactly one JSON object")

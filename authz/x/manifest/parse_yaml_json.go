@@ -336,12 +336,13 @@ func findJSONSyntaxError(data []byte) *jsonError {
 		if err == nil {
 			continue
 		}
-		end := len(data)
+		end, reason := len(data), "the input ends inside a value"
 		var syntax *json.SyntaxError
 		if errors.As(err, &syntax) {
 			end = min(int(syntax.Offset), end)
+			reason = strings.Replace(err.Error(), "invalid character", "unexpected", 1)
 		}
-		return &jsonError{1 + bytes.Count(data[:end], []byte("\n")), "invalid JSON: " + err.Error()}
+		return &jsonError{1 + bytes.Count(data[:end], []byte("\n")), "invalid JSON: " + reason}
 	}
 }
 

@@ -38,7 +38,7 @@ import (
 //
 //	for            the target: Service/<namespace>/<name>, or a ServiceEntry
 //	               or Gateway (not allowed in from and to)
-//	source         the client's identity; spiffe:// is optional
+//	source         the client's identity (spiffe:// is optional) or NAMESPACE/ACCOUNT
 //	sourceIp       the client's address
 //	remoteIp       the client's address from trusted forwarding headers
 //	jwt            the claims of the client's verified token, as an object

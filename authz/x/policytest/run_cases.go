@@ -57,6 +57,7 @@ type policyTestRunner struct {
 }
 
 func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
+	c.Query.ClientIdentity = r.Manifests.ExpandClient(c.Query.ClientIdentity, r.TargetOptions.TrustDomains)
 	o := CaseOutcome{Case: c}
 	options := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
 	if c.TargetName != "" {

@@ -60,15 +60,17 @@ the rules.`,
 	v.targetFlags.register(c)
 	c.Flags().StringVar(&v.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
 	c.Flags().StringVarP(&v.outputFormat, "output", "o", "",
-		"output format: json (default for filters) or yaml (default "+
-			"for policies)")
-	complete.FlagValues(c, "output", "json", "yaml")
+		"output format: text (YAML), json (default for filters) or yaml (default for policies)")
+	complete.FlagValues(c, "output", "text", "json", "yaml")
 	return c
 }
 
 func (v *convertCmdState) run(cmd *cobra.Command) error {
+	if v.outputFormat == "text" {
+		v.outputFormat = "yaml"
+	}
 	if v.outputFormat != "" && v.outputFormat != "json" && v.outputFormat != "yaml" {
-		return fmt.Errorf("invalid --output %q: must be json or yaml", v.outputFormat)
+		return fmt.Errorf("invalid --output %q: must be text, json or yaml", v.outputFormat)
 	}
 	if err := v.parseIstioVersion(); err != nil {
 		return err

@@ -90,6 +90,7 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 		}
 	}
 	q.Namespace = q.namespace
+	q.ClientIdentity = q.manifests.ExpandClient(q.ClientIdentity, q.TrustDomains)
 	var out *checkResult
 	var all []proxyChainResult
 	if len(q.manifests.FilterChains) > 0 || q.filterChainName != "" {

@@ -1,20 +1,25 @@
 package authzcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/prometheus/common/model"
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
 func observeCommand() *cobra.Command {
 	var server prometheusFlags
 	var namespaces []string
+	var output string
 	since := model.Duration(14 * 24 * time.Hour) // Prometheus keeps 15 days by default.
 	c := &cobra.Command{
 		Use:   "observe --prometheus <url> -n <namespace>",
@@ -39,7 +44,11 @@ warns that its result may be incomplete.`,
 				return err
 			}
 			calls := history.Calls()
-			err = traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, calls)
+			if output == "text" {
+				err = writeCallTable(cmd.OutOrStdout(), calls)
+			} else {
+				err = traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, calls)
+			}
 			if err != nil {
 				return err
 			}
@@ -61,5 +70,17 @@ warns that its result may be incomplete.`,
 	c.Flags().StringSliceVarP(&namespaces, "namespace", "n", nil,
 		"namespace of the Services that were called (required, repeatable)")
 	c.Flags().Var(&since, "since", "how far back to read, such as 36h or 4w")
+	c.Flags().StringVarP(&output, "output", "o", "json", "output format: text or json (one object per line)")
+	complete.FlagValues(c, "output", "text", "json")
 	return c
+}
+
+func writeCallTable(out io.Writer, calls []traffic.ObservedTrafficSummary) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "CLIENT\tDESTINATION\tPROTOCOL\tREPORTER\tCOUNT\tDENIED")
+	for _, c := range calls {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%t\n", cmp.Or(c.ClientIdentity, "(no identity)"),
+			cmp.Or(c.Service, c.Namespace+"/"+c.Workload), c.Protocol, c.MetricReporter, c.Count, c.Denied)
+	}
+	return w.Flush()
 }

@@ -28,7 +28,7 @@ type requestFlags struct {
 func (r *requestFlags) register(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&r.ClientIdentity, "source", "",
-		"client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
+		"client, as NAMESPACE/ACCOUNT or an identity such as cluster.local/ns/shop/sa/web (default: a client "+
 			"without an identity)")
 	f.StringVar(&r.Method, "method", "GET", "HTTP method")
 	f.StringVar(&r.Path, "path", "/", "request path as the client sends it, including any query string")
@@ -110,8 +110,8 @@ var identityPattern = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 func (r *requestFlags) requestWarnings() []string {
 	var out []string
 	if id := strings.TrimPrefix(r.ClientIdentity, spiffePrefix); id != "" && !identityPattern.MatchString(id) {
-		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected <trust "+
-			"domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.ClientIdentity))
+		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected NAMESPACE/ACCOUNT "+
+			"or an identity such as cluster.local/ns/shop/sa/web", r.ClientIdentity))
 	}
 	if strings.ContainsAny(r.Host, "/ ") {
 		out = append(out, fmt.Sprintf("--host %s is not a valid host; expected a hostname or IP address with an "+

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
 // A policyTestCommandRunner holds the flags and state of one run of "waypoint
@@ -22,7 +24,7 @@ type policyTestCommandRunner struct {
 	inputFlags
 	targetFlags
 	pathNormalization, podDataplaneModeFlag string
-	junitFile                               string
+	junitFile, outputFormat                 string
 	minCoverage                             float64
 	manifests                               *manifest.Set
 }
@@ -37,7 +39,7 @@ case specifies clients, requests and the expected decision:
 
   defaults: {for: Service/shop/cart, host: cart, port: 80}
   clients:
-    web: cluster.local/ns/shop/sa/web
+    web: shop/web                   # or cluster.local/ns/shop/sa/web
   cases:
   - name: shoppers read their cart
     from: [web]                     # every client is tested with every request
@@ -71,6 +73,8 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
 	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or junit")
+	complete.FlagValues(c, "output", "text", "json", "junit")
 	c.Flags().StringVar(&r.junitFile, "junit", "", "write the results to this file as JUnit XML")
 	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if coverage is below this percentage; each "+
 		"pairing of a 'from' and a 'to' entry in a rule counts once")
@@ -114,11 +118,19 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 		return err
 	}
 	skipped := listSkippedManifestFiles(r.manifests, r.findDestinationsOfTestCases(cases)...)
-	skipped.writeIncompleteNotice(cmd.OutOrStdout(), "")
 	result.SkippedInput = skipped.filesAffectingResult()
-	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string {
-		return r.manifests.Policies[policy].FieldLocation(field).String()
-	}); err != nil {
+	switch out := cmd.OutOrStdout(); r.outputFormat {
+	case "json":
+		err = result.WriteJSON(out)
+	case "junit":
+		err = result.WriteJUnit(out)
+	default:
+		skipped.writeIncompleteNotice(out, "")
+		err = result.WriteText(out, func(policy int, field string) string {
+			return r.manifests.Policies[policy].FieldLocation(field).String()
+		})
+	}
+	if err != nil {
 		return err
 	}
 	if r.junitFile != "" {
@@ -178,6 +190,9 @@ func readCases(files []string, stdin io.Reader) ([]policytest.Case, error) {
 		if err != nil {
 			if at := (*fs.PathError)(nil); errors.As(err, &at) {
 				err = at.Err // the file name is added as a prefix below
+			}
+			if errors.Is(err, syscall.EISDIR) {
+				err = errors.New("is a directory; pass the policies with -f, and files of test cases as arguments")
 			}
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 			continue

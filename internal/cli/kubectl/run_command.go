@@ -4,6 +4,7 @@ package kubectl
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -57,7 +58,10 @@ func (c Command) Get(ctx context.Context, list any, args ...string) error {
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(b, list)
+	if json.Unmarshal(b, list) != nil {
+		return fmt.Errorf("%s did not print the expected JSON: %.60q", c.CommandLine("get"), b)
+	}
+	return nil
 }
 
 // A ForbiddenError reports that the API server denied a request for lack of a
@@ -79,6 +83,10 @@ func IsForbidden(err error) bool {
 
 var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 
+// logLinePattern matches a line of kubectl's internal log, which repeats the
+// final message once for each attempt.
+var logLinePattern = regexp.MustCompile(`(?m)^[EWI]\d{4} \d\d:.*$`)
+
 // commandError returns the error for a failed kubectl invocation. It does not
 // wrap an exit error, because kubectl's exit code must not become the exit code
 // of this process.
@@ -86,7 +94,8 @@ func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) er
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)
 	}
-	text := strings.TrimSpace(stderr.String())
+	text := cmp.Or(strings.TrimSpace(logLinePattern.ReplaceAllString(stderr.String(), "")),
+		strings.TrimSpace(stderr.String()))
 	if text == "" {
 		text = fmt.Sprint(err)
 	}

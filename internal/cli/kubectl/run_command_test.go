@@ -60,6 +60,7 @@ func TestRunReportsKubectlErrors(t *testing.T) {
 		forbidden    bool
 	}{
 		"message":    {"no such pod", command + "no such pod", false},
+		"log lines":  {"E0102 03:04:05.678 9 memcache.go:265] retry\nrefused", command + "refused", false},
 		"no message": {"", command + "exit status 3", false},
 		"forbidden":  {forbidden, "missing permission to list pods: " + command + forbidden, true},
 		"escaped":    {escaped, "missing permission to create pods/portforward: " + command + escaped, true},

@@ -118,8 +118,11 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 	var all struct {
 		Configs []dumpSection `json:"configs"`
 	}
-	if err := json.Unmarshal(data, &all); err != nil {
-		return nil, fmt.Errorf("is not an Envoy config_dump: %w", err)
+	if !json.Valid(data) {
+		return nil, errors.New("is not an Envoy config_dump: the JSON is invalid or truncated")
+	}
+	if json.Unmarshal(data, &all) != nil {
+		return nil, errors.New("is not an Envoy config_dump; " + expectedInput)
 	}
 	d := &ConfigDump{
 		Node:                       &corev3.Node{},

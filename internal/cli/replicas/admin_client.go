@@ -84,12 +84,13 @@ func ReadTap(ctx context.Context, url string, emit func(*admin.TapStreamMessage)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		var line admin.TapStreamMessage
-		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
-			return fmt.Errorf("%s: %w", url, err)
+		if json.Unmarshal(lines.Bytes(), &line) != nil {
+			base, _, _ := strings.Cut(url, "/tap")
+			return fmt.Errorf("%s is not the admin port of a waypoint, or its response was cut off", base)
 		}
 		if err := emit(&line); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
+	return cmp.Or(lines.Err(), errors.New("the waypoint closed the connection"))
 }

@@ -1,0 +1,205 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// rawErrorPattern matches errors of the standard library that are not written
+// for users.
+var rawErrorPattern = regexp.MustCompile(`strconv|Parse[A-Z]|time: |\b(l?stat|open|read|mkdir) \S+: |` +
+	`invalid character|unexpected EOF|unexpected end of JSON|cannot unmarshal|arg\(s\)|parse error`)
+
+// expectUsageError verifies that a command line exits with code 2 and a message
+// for users that contains want.
+func expectUsageError(t *testing.T, line, want string) {
+	t.Helper()
+	out, code := runCommand(t, strings.Fields(line)[1:]...)
+	if code != 2 || !strings.Contains(out, want) || rawErrorPattern.MatchString(out) {
+		t.Errorf("%s: exit code %d, output %q; want 2 and a message for users with %q", line, code, out, want)
+	}
+}
+
+// enterExampleDir changes to a directory with a valid policy and test cases.
+// It hides the user's kubectl.
+func enterExampleDir(t *testing.T) (policy string) {
+	t.Helper()
+	data, err := os.ReadFile("../demo/default/policy.yaml")
+	testutil.NoError(t, err)
+	t.Chdir(t.TempDir())
+	t.Setenv("PATH", t.TempDir())
+	testutil.NoError(t, os.Mkdir("dir", 0o700))
+	for name, text := range map[string]string{
+		"policy.yaml": string(data), "truncated.json": `{"a":`, "invalid.json": `{a b}`, "text": "hello",
+		"cases.yaml": "cases: [{name: reads, from: default/sleep, to: GET /hello, expect: allow}]",
+		"access.log": "",
+	} {
+		testutil.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+	}
+	return string(data)
+}
+
+func TestOutputFormats(t *testing.T) {
+	// These commands print no result of their own, or serve until they stop.
+	unstructured := []string{"demo", "dashboard", "proxy", "request", "wait", "waypoint", "authz"}
+	unstructured = append(unstructured, "apply", "canary", "delete") // these print a shell script
+	for _, c := range allCommands(newRootCommand()) {
+		f := c.Flags().ShorthandLookup("o")
+		if f == nil {
+			if !slices.Contains(unstructured, c.Name()) {
+				t.Errorf("%s has no -o", c.CommandPath())
+			}
+			continue
+		}
+		for _, format := range []string{"text", "json"} {
+			testutil.NoError(t, f.Value.Set(format))
+			if err := checkOutputFormat(c); err != nil {
+				t.Errorf("%s -o %s: %v", c.CommandPath(), format, err)
+			}
+		}
+		expectUsageError(t, c.CommandPath()+" -o xml", `invalid --output "xml": must be `)
+	}
+	enterExampleDir(t)
+	for _, line := range []string{
+		"version", "conformance matrix -n shop", "authz test -f policy.yaml cases.yaml",
+		"authz check -f policy.yaml --source default/sleep --path /hello", "authz convert -f policy.yaml",
+		"authz diff policy.yaml policy.yaml",
+	} {
+		for _, format := range []string{"text", "json"} {
+			var out strings.Builder
+			root := newRootCommand()
+			root.SetArgs(strings.Fields(line + " -o " + format))
+			root.SetOut(&out)
+			root.SetErr(t.Output())
+			if code := execute(t.Context(), root); code != 0 || json.Valid([]byte(out.String())) != (format == "json") {
+				t.Errorf("%s -o %s: exit code %d, output %q; want 0 and that format", line, format, code, &out)
+			}
+		}
+	}
+}
+
+// TestFilenameFlagInput verifies that every -f reads standard input like a
+// file, and that it rejects bad input with a message for users.
+func TestFilenameFlagInput(t *testing.T) {
+	policy := enterExampleDir(t)
+	prometheus := httptest.NewServer(http.NotFoundHandler())
+	defer prometheus.Close()
+	required := map[string]string{
+		"test": "cases.yaml", "replay": "access.log", "suggest": "access.log", "conformance": "--dry-run",
+		"ready": "--prometheus " + prometheus.URL,
+	}
+	for _, c := range allCommands(newRootCommand()) {
+		if f := c.Flags().ShorthandLookup("f"); f == nil || f.Hidden {
+			continue
+		}
+		line := c.CommandPath() + " " + required[c.Name()] + " -f "
+		for _, file := range []string{"missing.yaml", "truncated.json", "invalid.json", "text"} {
+			if c.Name() != "demo" || file != "text" { // the demo skips other documents with a warning
+				expectUsageError(t, line+file, file)
+			}
+		}
+		expectUsageError(t, line+"https://registry.example/policy.yaml", "URLs are not supported")
+		input := policy
+		if c.Name() == "demo" { // a valid policy would start the demo
+			input = strings.Replace(policy, "rules:", "ruls:", 1)
+		}
+		testutil.NoError(t, os.WriteFile("input.yaml", []byte(input), 0o600))
+		want, wantCode := runCommand(t, strings.Fields(line + "input.yaml")[1:]...)
+		got, code := runRoot(t, newRootCommand(), input, strings.Fields(line + "-")[1:]...)
+		rename := strings.NewReplacer("standard input", "input.yaml", "<stdin>", "input.yaml", "stdin", "input.yaml")
+		if code != wantCode || rename.Replace(got) != rename.Replace(want) {
+			t.Errorf("%s-: exit code %d, output %q; want %d and %q", line, code, got, wantCode, want)
+		}
+	}
+}
+
+func TestTyposGetSuggestions(t *testing.T) {
+	enterExampleDir(t)
+	root := newRootCommand()
+	explainUsageErrors(root)
+	for _, c := range allCommands(root)[1:] {
+		if c.Name() == "help" {
+			continue
+		}
+		typo, want := c.Parent().CommandPath()+" "+c.Name()+"x", "\t"+c.CommandPath()+"\n"
+		expectUsageError(t, typo, want)
+		expectUsageError(t, typo+" -f policy.yaml", want)
+		expectUsageError(t, strings.Replace(typo, " ", " help ", 1), want)
+		if c.Parent() != root {
+			expectUsageError(t, "waypoint "+c.Name(), want)
+		}
+	}
+	expectUsageError(t, "waypoint authz check --sorce a", "did you mean --source?")
+}
+
+func TestInvalidFlagValues(t *testing.T) {
+	enterExampleDir(t)
+	for _, c := range allCommands(newRootCommand()) {
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if kind := f.Value.Type(); kind != "string" && kind != "stringArray" {
+				expectUsageError(t, fmt.Sprintf(`%s --%s=a"b`, c.CommandPath(), f.Name), "invalid --"+f.Name)
+			}
+		})
+	}
+}
+
+func TestInvalidInput(t *testing.T) {
+	enterExampleDir(t)
+	for line, want := range map[string]string{
+		"delete":                              "missing argument; usage: waypoint delete GATEWAY",
+		"request /stats":                      "missing argument; usage: waypoint request METHOD PATH",
+		"status a b":                          "too many arguments",
+		"version now":                         `unexpected argument "now"`,
+		"authz test dir":                      "pass the policies with -f",
+		"authz check -f policy.yaml --jwt {":  "--jwt",
+		"authz suggest missing.log":           "missing.log: no such file",
+		"conformance -f policy.yaml --from x": "must be an IP address",
+		"demo --once -f policy.yaml":          "--once",
+		"demo --backend typo=localhost:1":     "no Service with this name",
+		"demo --init text":                    "text: not a directory",
+		"preflight":                           "standard input is empty",
+		"preflight dir":                       "is a directory",
+		"tap --status error":                  "invalid status",
+		"top --json -o text":                  "--json",
+	} {
+		expectUsageError(t, "waypoint "+line, want)
+	}
+}
+
+func TestAdminPortOfAnotherProgram(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintln(w, "Hello")
+	}))
+	defer server.Close()
+	for _, line := range []string{"top", "tap", "tap --last 1"} {
+		out, code := runCommand(t, strings.Fields(line+" --admin "+server.URL)...)
+		if want := "is not the admin port of a waypoint"; code != 255 || !strings.Contains(out, want) {
+			t.Errorf("%s: exit code %d, output %q; want 255 and %q", line, code, out, want)
+		}
+	}
+}
+
+func TestClientShorthand(t *testing.T) {
+	enterExampleDir(t)
+	for flags, want := range map[string]string{
+		"":                           "cluster.local/ns/default/sa/sleep",
+		"--trust-domain example.org": "example.org/ns/default/sa/sleep",
+	} {
+		line := "authz explain -f policy.yaml " + flags + " --source "
+		got, _ := runCommand(t, strings.Fields(line+"default/sleep")...)
+		if full, _ := runCommand(t, strings.Fields(line+want)...); got != full {
+			t.Errorf("%sdefault/sleep printed %q, want %q", line, got, full)
+		}
+	}
+}
