@@ -22,9 +22,7 @@ func TestReadmeQuickStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	screen, _, _ := strings.Cut(string(page), "## Performance")
-	for _, want := range []string{
-		"git clone https://github.com/gowaypoint/gowaypoint && cd gowaypoint\nmake demo\n", "\nmake build ",
-	} {
+	for _, want := range []string{"```\nmake demo\n```", "\nmake build "} {
 		if !strings.Contains(screen, want) {
 			t.Fatalf("the page does not say %q", want)
 		}

@@ -16,7 +16,7 @@
 //	  expect: allow
 //	  by: shop/read
 //
-// The fields are documented in docs/guides/test-policies.md in this module.
+// The fields are documented in docs/reference/policy-input.md.
 package authztest
 
 import (

@@ -16,7 +16,10 @@ func TestDocsContainSearchTerms(t *testing.T) {
 		"docs/getting-started/install.md": {"install", "prerequisites", "container image"},
 		"docs/guides/access-logs.md":      {"access log", "CEL", "response flag"},
 		"docs/guides/extensions.md":       {"Wasm", "WebAssembly", "Lua", "WAF", "middleware"},
-		"docs/guides/migrate.md":          {"migrate", "rollback", "roll back", "compatibility", "canary"},
+		"docs/guides/migrate.md": {
+			"migrate", "rollback", "roll back", "compatibility", "canary", "pull secret", "all waypoints", "GitOps",
+			"Argo CD", "Flux", "shared waypoint",
+		},
 		"docs/guides/monitoring.md": {
 			"tracing", "OpenTelemetry", "Zipkin", "Jaeger", "Prometheus", "Grafana", "Kiali", "log level",
 			"dashboard", "pprof",
@@ -31,7 +34,8 @@ func TestDocsContainSearchTerms(t *testing.T) {
 			"traffic split", "mirroring", "sticky sessions", "health check", "redirect",
 		},
 		"docs/guides/troubleshooting.md": {
-			"upstream", "upstream connect error", "503", "RBAC: access denied",
+			"upstream", "upstream connect error", "503", "RBAC: access denied", "ImagePullBackOff", "CrashLoop",
+			"OOMKilled", "no shell", "report a bug",
 		},
 		"docs/guides/upgrade.md":                     {"upgrade", "downgrade", "uninstall"},
 		"docs/concepts/memory.md":                    {"OOM", "load shedding", "flow control", "GOMEMLIMIT"},

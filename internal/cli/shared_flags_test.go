@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -141,52 +140,5 @@ func TestFlagValuesAreCompleted(t *testing.T) {
 	if out, _ := runCommand(t, cobra.ShellCompRequestCmd, "authz", "lint", "--disable",
 		""); !strings.Contains(out, "path-bypass\n") {
 		t.Errorf("lint --disable completes %q, want the rule IDs", out)
-	}
-}
-
-const cliReferenceIntro = `# Command-line reference
-
-<!-- Generated from the help texts. To update it, run: go test ./internal/cli -run TestCLIReference -update -->
-
-This page contains the ` + "`--help`" + ` text of every command. To set up shell completion, run
-` + "`waypoint completion --help`" + `.
-
-## Exit codes
-
-| Code | Meaning |
-|---|---|
-| 0 | The command succeeded. |
-| 1 | The command ran and the result is negative: a denied request, a failed check, a lint finding or a difference. |
-| 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" +
-	` also use 2 when they cannot produce a result. |
-| 255 | Any other error, such as an unreachable cluster or admin port. This is the code that pilot-agent uses. |
-
-## Commands
-
-| Command | Purpose |
-|---|---|
-`
-
-// TestCLIReference checks that docs/reference/cli.md matches the help texts.
-func TestCLIReference(t *testing.T) {
-	var index, sections strings.Builder
-	for _, c := range allCommands(newRootCommand())[1:] {
-		name := c.CommandPath()
-		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
-		help, code := runCommand(t, append(strings.Fields(name)[1:], "--help")...)
-		if code != 0 {
-			t.Fatalf("%s --help: exit code %d\n%s", name, code, help)
-		}
-		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s\n```\n", name, strings.TrimSpace(help))
-	}
-	const file = "../../docs/reference/cli.md"
-	want := cliReferenceIntro + index.String() + sections.String()
-	if *update {
-		if err := os.WriteFile(file, []byte(want), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if got, err := os.ReadFile(file); err != nil || string(got) != want {
-		t.Errorf("%s is out of date (read error: %v); run this test with -update", file, err)
 	}
 }

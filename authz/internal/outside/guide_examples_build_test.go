@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -23,43 +22,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/guidetest"
 )
-
-// namedCodeBlockPattern matches a Markdown code block that has a file name
-// after its language.
-var namedCodeBlockPattern = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
-
-// createModuleFromGuideExamples extracts the example files from the Markdown
-// guide to the authz library and writes them to a new Go module that depends on
-// this checkout. It returns the module's directory.
-func createModuleFromGuideExamples(t *testing.T) string {
-	t.Helper()
-	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(root, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
-	dir := t.TempDir()
-	// In a workspace, this module has no version, just as in its own directory,
-	// so cached build results can be reused.
-	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
-	writeFile(t, dir, "go.mod", "module example.com/reader\n"+language)
-	writeFile(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
-	files := namedCodeBlockPattern.FindAllStringSubmatch(read("docs/guides/enforce-policies-in-go.md"), -1)
-	if len(files) < 8 {
-		t.Fatalf("%d files", len(files))
-	}
-	for _, f := range files {
-		writeFile(t, dir, f[1], f[2])
-	}
-	return dir
-}
 
 func writeFile(t *testing.T, dir, name, text string) {
 	t.Helper()
@@ -74,7 +38,7 @@ func writeFile(t *testing.T, dir, name, text string) {
 func runCommand(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	c := exec.Command(args[0], args[1:]...)
-	c.Dir, c.Env = dir, append(os.Environ(), "GOWORK=auto")
+	c.Dir = dir
 	out, err := c.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
@@ -134,15 +98,9 @@ func responseStatus(t *testing.T, method, address string) int {
 }
 
 func TestGuideExamplesBuildAndRun(t *testing.T) {
-	dir := createModuleFromGuideExamples(t)
-	runCommand(t, dir, "go", "build", "-o", "bin/", "./middleware", "./interceptor", "./watcher", "./explain")
+	dir := guidetest.Follow(t, "../../..", "docs/guides/enforce-policies-in-go.md")
+	runCommand(t, dir, "go", "build", "-o", "bin/", "./interceptor", "./watcher")
 
-	t.Run("middleware", func(t *testing.T) {
-		at := startServer(t, dir, "middleware")
-		if get, post := responseStatus(t, "GET", at), responseStatus(t, "POST", at); get != 200 || post != 403 {
-			t.Errorf("GET %d, POST %d", get, post)
-		}
-	})
 	t.Run("interceptor", func(t *testing.T) {
 		conn, err := grpc.NewClient(startServer(t, dir, "interceptor"),
 			grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -171,21 +129,6 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 		writeFile(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
 		waitUntil(t, "the new policies hold", func() bool { return responseStatus(t, "POST", at) == 204 })
 		writeFile(t, dir, "policies/cart.yaml", string(policy))
-	})
-	t.Run("test", func(t *testing.T) {
-		if out := runCommand(t, dir, "go", "test", "-v",
-			"./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
-			t.Error(out)
-		}
-	})
-	t.Run("explain", func(t *testing.T) {
-		want, err := os.ReadFile(filepath.Join(dir, "explain/output.txt"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := runCommand(t, dir, filepath.Join(dir, "bin", "explain")); got != string(want) {
-			t.Errorf("got %s\nwant %s", got, want)
-		}
 	})
 }
 

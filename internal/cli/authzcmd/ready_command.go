@@ -58,6 +58,7 @@ and otherwise 1.`,
 	f := c.Flags()
 	f.Var(&r.requiredStablePeriod, "stable-for", "required period with no missing metrics and no new callers")
 	f.Var(&r.lookbackPeriod, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
+	f.Lookup("since").DefValue = "" // the help would print a second default
 	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
 		"Services, as NAMESPACE/NAME (repeatable)")
 	f.BoolVar(&r.allowWidening, "allow-widening", false, "accept policies that allow calls that are denied today")

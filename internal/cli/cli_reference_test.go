@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const cliReferenceIntro = `# Command-line reference
+
+<!-- Generated from the help texts. To update it, run: go test ./internal/cli -run TestCLIReference -update -->
+
+This page contains the ` + "`--help`" + ` text of every command. To set up shell completion, run
+` + "`waypoint completion --help`" + `.
+
+## Conventions
+
+- Without ` + "`-n`" + `, a command that reads a cluster uses the namespace of the kubeconfig context, and prints it. If
+  the namespace ` + "`default`" + ` has the waypoint or the service account's pods, it uses that one and warns.
+  Commands that read only files never use the kubeconfig.
+- Write a client as ` + "`NAMESPACE/ACCOUNT`, and standard input as `-f -`" + `.
+
+## Exit codes
+
+| Code | Meaning |
+|---|---|
+| 0 | The command succeeded. |
+| 1 | The command ran and the result is negative: a denied request, a failed check, a lint finding or a difference. |
+| 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" +
+	` also use 2 when they cannot produce a result. |
+| 255 | Any other error, such as an unreachable cluster or admin port. This is the code that pilot-agent uses. |
+`
+
+// flagLinePattern matches a flag in a help text. Its groups are the flag with
+// its type, its long name, and its description.
+var flagLinePattern = regexp.MustCompile(`(?m)^ +((?:-\w, )?(--[\w-]+)(?: \w+)?)  +(.*)\n`)
+
+// TestCLIReference checks that docs/reference/cli.md matches the help texts.
+func TestCLIReference(t *testing.T) {
+	// A flag that this many commands share is described only once.
+	const minShared = 4
+	commands := allCommands(newRootCommand())[1:]
+	helps, uses := map[string]string{}, map[string]int{}
+	row := func(m []string) string { return fmt.Sprintf("| `%s` | %s |\n", m[1], m[3]) }
+	for _, c := range commands {
+		name := c.CommandPath()
+		help, code := runCommand(t, append(strings.Fields(name)[1:], "--help")...)
+		if code != 0 {
+			t.Fatalf("%s --help: exit code %d\n%s", name, code, help)
+		}
+		helps[name] = help
+		for _, m := range flagLinePattern.FindAllStringSubmatch(help, -1) {
+			uses[row(m)]++
+		}
+	}
+	var index, sections strings.Builder
+	var shared []string
+	for _, c := range commands {
+		name := c.CommandPath()
+		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
+		var omitted []string
+		help := flagLinePattern.ReplaceAllStringFunc(helps[name], func(line string) string {
+			m := flagLinePattern.FindStringSubmatch(line)
+			switch {
+			case m[2] == "--help":
+			// The meaning of --namespace and --output depends on the command.
+			case uses[row(m)] < minShared || m[2] == "--namespace" || m[2] == "--output":
+				return line
+			default:
+				omitted, shared = append(omitted, m[2]), append(shared, row(m))
+			}
+			return ""
+		})
+		help = strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(help), "Flags:"))
+		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s\n```\n", name, help)
+		if len(omitted) > 0 {
+			fmt.Fprintf(&sections, "\n[Shared flags](#shared-flags): `%s`\n", strings.Join(omitted, "`, `"))
+		}
+	}
+	slices.Sort(shared)
+	const file = "../../docs/reference/cli.md"
+	want := cliReferenceIntro + "\n## Commands\n\n| Command | Purpose |\n|---|---|\n" + index.String() +
+		"\n## Shared flags\n\n| Flag | Description |\n|---|---|\n" + strings.Join(slices.Compact(shared), "") +
+		sections.String()
+	if *update {
+		if err := os.WriteFile(file, []byte(want), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(file); err != nil || string(got) != want {
+		t.Errorf("%s is out of date (read error: %v); run this test with -update", file, err)
+	}
+}
