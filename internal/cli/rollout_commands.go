@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -23,6 +25,8 @@ type rolloutFlags struct {
 	runCommands bool
 	force       bool
 	timeout     time.Duration
+	verify      time.Duration
+	output      string
 }
 
 func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
@@ -34,47 +38,87 @@ func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 
 func (f *rolloutFlags) registerForMutatingCommand(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&f.runCommands, "yes", false, "run the kubectl commands instead of printing them")
-	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
-	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
-		"become ready")
+	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change allows or denies other requests")
+	c.Flags().StringVarP(&f.output, "output", "o", "text", "output format: text or json")
+	complete.FlagValues(c, "output", "text", "json")
+	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for pods to become ready or "+
+		"to be replaced")
 	return f.register(c)
 }
 
+// registerForMove adds the flags of a command that sends traffic to a waypoint.
+func (f *rolloutFlags) registerForMove(c *cobra.Command) *cobra.Command {
+	c.Flags().DurationVar(&f.verify, "verify", rollout.DefaultVerifyTime,
+		"how long to watch the moved traffic, and restore the labels if it fails; 0 skips this")
+	return f.registerForMutatingCommand(c)
+}
+
+// planHelp is the end of the help of apply, canary and delete.
+const planHelp = `
+
+By default, the command only prints the kubectl commands. Add --yes to run them.
+If the change would allow a denied request or deny an allowed one, the command
+prints the changes and their fix and exits with code 2, unless you pass --force.`
+
+// A planResult is the JSON output of apply, canary and delete.
+type planResult struct {
+	rollout.Effects
+	Notes    []string `json:"notes,omitempty"`
+	Commands []string `json:"commands"`
+	// Applied is true if the commands ran and the change stayed in place.
+	Applied      bool   `json:"applied"`
+	Verification string `json:"verification,omitempty"`
+	Error        string `json:"error,omitempty"`
+}
+
 // runSteps prints the kubectl command of each rollout step, or runs the
-// commands if --yes is set. If the steps would leave an authorization policy
-// unenforced, it lists the affected policies and returns an error instead,
-// unless --force is set.
+// commands if --yes is set. If the steps would change which requests are
+// allowed, it lists the changes and returns an error instead, unless --force is
+// set.
 func (f *rolloutFlags) runSteps(
-	c *cobra.Command, state *rollout.NamespaceSnapshot, steps []rollout.KubectlStep, notes ...string,
-) error {
-	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
-	unenforced, err := state.FindPoliciesUnenforcedAfterSteps(steps)
-	for _, l := range unenforced {
-		fmt.Fprintln(out, "# this change would stop enforcing", l)
+	c *cobra.Command, state *rollout.NamespaceSnapshot, waypoint string, steps []rollout.KubectlStep, notes ...string,
+) (err error) {
+	out, log, k := c.OutOrStdout(), c.ErrOrStderr(), f.cluster.kubectlCommand()
+	result := planResult{Effects: state.Effects(k, waypoint, steps), Notes: notes, Commands: []string{}}
+	for i := range steps {
+		result.Commands = append(result.Commands, steps[i].ShellCommand(k))
 	}
-	switch {
-	case f.force:
-	case err != nil:
-		return usageError{fmt.Errorf("%w\nNothing was changed. Use --force to continue anyway", err)}
-	case len(unenforced) > 0:
-		return usageError{errors.New("this change would allow requests that are denied today. Nothing was changed. " +
-			"Use --force to continue anyway")}
+	if f.output == "json" {
+		out = io.Discard
+		defer func() {
+			if err != nil {
+				result.Error = err.Error()
+			}
+			err = cmp.Or(err, printJSON(c, result))
+		}()
 	}
-	for _, n := range notes {
-		fmt.Fprintln(out, "#", n)
-	}
-	if len(steps) == 0 {
-		fmt.Fprintln(out, "Nothing to change.")
-		return nil
-	}
-	if !f.runCommands {
-		for i := range steps {
-			fmt.Fprintln(out, steps[i].ShellCommand(k))
+	comment := func(prefix string, lines []string) {
+		for _, line := range lines {
+			fmt.Fprintln(out, "# "+prefix+sanitizeForTerminal(line))
 		}
-		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
-		return nil
 	}
-	return rollout.RunKubectlSteps(c.Context(), k, steps, out, c.ErrOrStderr())
+	comment("unsafe: ", result.Unsafe)
+	comment("to fix: ", result.Fixes)
+	if len(result.Unsafe) > 0 && !f.force {
+		return usageError{errors.New("this change may allow requests that are denied today, or deny requests that " +
+			"are allowed. Nothing was changed. Use --force to continue anyway")}
+	}
+	comment("intended: ", result.Intended)
+	comment("not checked: ", result.NotChecked)
+	comment("", notes)
+	switch {
+	case len(steps) == 0:
+		fmt.Fprintln(out, "Nothing to change.")
+	case !f.runCommands:
+		fmt.Fprintln(out, strings.Join(result.Commands, "\n"))
+		fmt.Fprintln(log, "\nNothing was changed. Add --yes to run these commands.")
+	default:
+		result.Verification, err = state.Run(c.Context(), k, waypoint, steps, f.verify, out, log)
+		if result.Applied = err == nil; result.Verification != "" {
+			fmt.Fprintln(out, sanitizeForTerminal(result.Verification))
+		}
+	}
+	return err
 }
 
 // fetchNamespaceSnapshot reads the namespace of the named waypoint. An empty
@@ -84,6 +128,12 @@ func (f *rolloutFlags) fetchNamespaceSnapshot(
 ) (*rollout.NamespaceSnapshot, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
+	}
+	if f.verify < 0 {
+		return nil, usageError{fmt.Errorf("invalid --verify %v: must not be negative", f.verify)}
+	}
+	if f.output != "text" && f.output != "json" {
+		return nil, usageError{fmt.Errorf("invalid --output %q: must be text or json", f.output)}
 	}
 	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(),
 		installation.Options{Namespace: f.namespace, Gateway: gateway, Revision: revision})
@@ -99,14 +149,11 @@ func applyCommand() *cobra.Command {
 		Use:   "apply --service-account NAME --image IMAGE",
 		Short: "Deploy a waypoint for the workloads of one service account",
 		Long: `Create a waypoint Gateway for one service account and label the account's
-Services to use it. By default, the command only prints the kubectl commands.
-Add --yes to run them. You need kubectl and admin access to the namespace.
+Services to use it. You need kubectl and admin access to the namespace.
 
 The command moves traffic only after the waypoint's pods are ready and run the
 requested image. If they do not start, it prints the reason and changes no label.
-
-If the change would leave a policy unenforced, the command lists those policies
-and stops, unless you pass --force.`,
+If requests fail because of the move, it restores the labels.` + planHelp,
 		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0
   waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --yes
   waypoint status cart-waypoint -n shop`,
@@ -132,7 +179,7 @@ and stops, unless you pass --force.`,
 			if err != nil {
 				return usageError{err}
 			}
-			return f.runSteps(c, state, steps, notes...)
+			return f.runSteps(c, state, o.GatewayName(), steps, notes...)
 		},
 	}
 	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "",
@@ -149,7 +196,7 @@ and stops, unless you pass --force.`,
 		"traffic that the waypoint handles: service, workload (sent to pod "+
 			"IPs) or all")
 	complete.FlagValues(c, "for", "service", "workload", "all")
-	return f.registerForMutatingCommand(c)
+	return f.registerForMove(c)
 }
 
 func newCanaryCommand() *cobra.Command {
@@ -161,10 +208,7 @@ func newCanaryCommand() *cobra.Command {
 apply". The remaining connections use the Services' previous waypoint. Use 100%
 to complete the rollout, or 0% to roll back at any stage. Percentages in between
 require Istio 1.31 or later. Traffic moves only to a waypoint with ready pods.
-
-By default, the command only prints the kubectl commands. Add --yes to run them.
-If the change would leave a policy unenforced, the command lists those policies
-and stops, unless you pass --force.`,
+If requests fail because of the move, the command restores the labels.` + planHelp,
 		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --canary 10% --yes
   waypoint canary 50% --service-account cart -n shop --yes`,
 		Args: cobra.ExactArgs(1),
@@ -183,12 +227,12 @@ and stops, unless you pass --force.`,
 			if err != nil {
 				return usageError{err}
 			}
-			return f.runSteps(c, state, steps, notes...)
+			return f.runSteps(c, state, o.GatewayName(), steps, notes...)
 		},
 	}
 	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
-	return f.registerForMutatingCommand(c)
+	return f.registerForMove(c)
 }
 
 // parsePercent parses an integer from 0 to 100 with an optional percent sign,
@@ -206,13 +250,9 @@ func deleteCommand() *cobra.Command {
 	return f.registerForMutatingCommand(&cobra.Command{
 		Use:   "delete GATEWAY",
 		Short: "Delete a waypoint and remove the labels that refer to it",
-		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
-change, and then delete the Gateway. Services that used another waypoint before
-"waypoint apply" return to it.
-
-By default, the command only prints the kubectl commands. Add --yes to run them.
-If the change would leave a policy unenforced, the command lists those policies
-and stops, unless you pass --force.`,
+		Long: `Remove every label that refers to the waypoint, in any namespace, wait until no
+Service or pod uses it, and then delete the Gateway. Services and pods that used
+another waypoint before "waypoint apply" return to it.` + planHelp,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -220,11 +260,11 @@ and stops, unless you pass --force.`,
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.DeleteSteps(c.Context(), f.cluster.kubectlCommand(), state, args[0])
+			steps, notes, err := rollout.DeleteSteps(state, args[0])
 			if err != nil {
 				return usageError{err}
 			}
-			return f.runSteps(c, state, steps, notes...)
+			return f.runSteps(c, state, args[0], steps, notes...)
 		},
 	})
 }

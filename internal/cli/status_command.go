@@ -20,25 +20,33 @@ func statusCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status [GATEWAY]",
 		Short: "Check that a waypoint works",
-		Long: `Check the observed state of a waypoint. GATEWAY defaults to the namespace's only
-waypoint, or to "waypoint". The checks are:
+		Long: `Check that a waypoint does what your labels and policies ask for. GATEWAY defaults
+to the namespace's only waypoint, to the shared waypoint that the namespace uses,
+or to "waypoint". The checks cover every namespace that uses the waypoint:
 
   gateway        istiod has programmed the Gateway
   replicas, pod  all pods are ready, and none fails to pull its image or to start
   image          the pods run the requested image
-  binding        Services or pods use the waypoint
+  binding        Services or pods use the waypoint, and every label names a
+                 waypoint that exists and accepts them
   enrollment     their pods are in the ambient mesh
+  ztunnel        ztunnel is ready on their nodes
   proxy          each replica responds and reports no problem
   certificate    each replica has a valid certificate
   istiod         each replica is connected to istiod
   configuration  no replica has rejected configuration
+  extension      no plugin is skipped or failing open
+  failures       no requests are failing because of the waypoint
   traffic        the replicas have handled requests (only a warning)
-  policy         istiod has accepted the policies, and no EnvoyFilter is skipped
-                 because of its proxyVersion
+  policy         every policy has a target and is in each replica's
+                 configuration, the pods admit the waypoint, and no EnvoyFilter
+                 is skipped because of its proxyVersion
 
-Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. The
-JSON output has the keys "namespace", "gateway", "ok" and "checks". Each check has
-a "name", a "result" (ok, warning or failed), a "message" and possibly a "hint".
+Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. A
+check that could not run is a warning that says "not checked", and the summary
+counts it. The JSON output has the keys "namespace", "gateway", "ok", "notChecked"
+and "checks". Each check has a "name", a "result" (ok, warning or failed), a
+"message", and possibly a "hint" and "notChecked".
 
 Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 		Example: `  waypoint status cart-waypoint -n shop
@@ -117,10 +125,16 @@ func formatStatus(r *rollout.StatusReport) string {
 			fmt.Fprintf(&b, "     hint: %s\n", sanitizeForTerminal(c.Hint))
 		}
 	}
-	if r.OK {
-		fmt.Fprintf(&b, "\nWaypoint %s/%s is healthy.\n", r.Namespace, r.Gateway)
-	} else {
-		fmt.Fprintf(&b, "\nWaypoint %s/%s has failed checks.\n", r.Namespace, r.Gateway)
+	summary := "is healthy"
+	switch {
+	case !r.OK:
+		summary = "has failed checks"
+	case r.NotChecked > 0:
+		summary = "passed the checks that could run"
 	}
+	if r.NotChecked > 0 {
+		summary += fmt.Sprintf("; %d not checked", r.NotChecked)
+	}
+	fmt.Fprintf(&b, "\nWaypoint %s/%s %s.\n", r.Namespace, r.Gateway, summary)
 	return b.String()
 }

@@ -36,6 +36,9 @@ type Istio struct {
 	// Tag is the revision tag through which the waypoint selects Revision. It is
 	// empty if there is none, or if the waypoint's pods name the revision.
 	Tag string
+	// NeedsLabel is true if nothing selects Revision, which was chosen because it
+	// is the only one. A new Gateway must then name it.
+	NeedsLabel bool
 
 	// Version is istiod's version, such as "1.27.3". It is empty if VersionErr
 	// is set.
@@ -180,10 +183,27 @@ func (i *Istio) findIstiod(ctx context.Context, k kubectl.Command) (*object, err
 	var tags objectList
 	if k.Get(ctx, &tags, "mutatingwebhookconfigurations", "-l", tagLabel+"="+i.Revision) != nil ||
 		len(tags.Items) == 0 {
-		return nil, err
+		return i.findOnlyRevision(ctx, k, err)
 	}
 	i.Tag = i.Revision
 	i.Revision = cmp.Or(tags.Items[0].Metadata.Labels[revisionLabel], defaultRevision)
+	return i.findPod(ctx, k)
+}
+
+// findOnlyRevision returns a pod of the cluster's only revision, if the default
+// revision was assumed but does not exist. Otherwise it returns notFound.
+func (i *Istio) findOnlyRevision(ctx context.Context, k kubectl.Command, notFound error) (*object, error) {
+	var pods objectList
+	if i.Revision != defaultRevision || k.Get(ctx, &pods, "pods", "-l", "app=istiod", "--all-namespaces") != nil ||
+		len(pods.Items) == 0 {
+		return nil, notFound
+	}
+	revision := pods.Items[0].Metadata.Labels[revisionLabel]
+	if revision == "" || revision == defaultRevision ||
+		slices.ContainsFunc(pods.Items, func(p object) bool { return p.Metadata.Labels[revisionLabel] != revision }) {
+		return nil, notFound
+	}
+	i.Revision, i.NeedsLabel = revision, true
 	return i.findPod(ctx, k)
 }
 

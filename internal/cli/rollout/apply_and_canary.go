@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -76,6 +77,9 @@ func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypoi
 			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
 				"letters, digits and dashes", o.WaypointName, maxGatewayNameLength)
 	}
+	if err := cmp.Or(f.unread["namespace"], f.unread[serviceKind], f.unread[gatewayKind]); err != nil {
+		return waypointRef{}, err
+	}
 	if g := f.findGateway(o.WaypointName); g != nil && g.Spec.GatewayClassName != waypointClass {
 		return waypointRef{},
 			fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.WaypointName,
@@ -114,15 +118,11 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
 			"traffic sent to their pod IPs", o.WorkloadServiceAccount)
 	}
-	var moved []*kubeObject
+	var moved, pods []*kubeObject
 	if o.TrafficPercent > 0 {
 		moved = slices.Clone(services)
-	}
-	var pods []*kubeObject
-	for i := range f.Pods {
-		if p := &f.Pods[i]; o.TrafficType != "service" && p.serviceAccount() == o.WorkloadServiceAccount &&
-			p.Metadata.Labels[gatewayNameLabel] == "" {
-			pods = append(pods, p)
+		if o.TrafficType != "service" {
+			pods = f.podsToMove(newWaypoint, o.WorkloadServiceAccount)
 		}
 	}
 	steps, more, err := f.retargetPolicies(newWaypoint, append(moved, pods...))
@@ -146,7 +146,7 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 			annotations[envoyfilter.PinAnnotation] = pin
 		}
 	}
-	gatewayStep, err := f.applyGatewayStep(&o, services, annotations)
+	gatewayStep, err := f.applyGatewayStep(&o, slices.Concat(services, pods), annotations)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -160,11 +160,9 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 	if o.TrafficType == "service" {
 		notes = append(notes, "traffic sent directly to pod IPs bypasses the waypoint; --for all includes it, but "+
 			"restarts the pods")
-		return steps, notes, nil
 	}
-	labelled, more, err := f.stepsToSetPodWaypointLabel(pods, o.WaypointName)
-	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
-		"added to their pod templates"), err
+	labeled, more, err := f.movePods(pods, &o)
+	return append(steps, labeled...), append(notes, more...), err
 }
 
 // trafficShiftSteps returns the steps that send the given percentage of the
@@ -251,13 +249,23 @@ func (f *NamespaceSnapshot) applyGatewayStep(
 	if len(annotations) > 0 {
 		meta["annotations"] = annotations
 	}
-	manifest := jsonObject{
-		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta,
-		"spec": jsonObject{
-			"gatewayClassName": waypointClass,
-			"listeners":        []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}},
-		},
+	spec := jsonObject{
+		"gatewayClassName": waypointClass,
+		"listeners":        []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}},
 	}
+	if g := f.findGateway(o.WaypointName); g != nil {
+		maps.Copy(spec, pick(g.decode()["spec"], "listeners", "infrastructure"))
+	}
+	// The parameters hold settings that the pods may need in order to start.
+	for _, s := range services {
+		if g := f.findGateway(f.fallbackWaypoint(s, waypointRef{f.namespaceName(), o.WaypointName}).name); g != nil {
+			ref := lookupPath(g.Spec.Infrastructure, "parametersRef")
+			if ref != nil && lookupPath(spec, "infrastructure", "parametersRef") == nil {
+				spec = mergePatch(spec, jsonObject{"infrastructure": jsonObject{"parametersRef": ref}})
+			}
+		}
+	}
+	manifest := jsonObject{"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta, "spec": spec}
 	b, err := yaml.Marshal(manifest)
 	return KubectlStep{
 		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
@@ -272,6 +280,7 @@ func (f *NamespaceSnapshot) applyGatewayStep(
 // Gateway that the Services currently use, because that Gateway's istiod would
 // ignore a Gateway without the label. A revision label on the namespace need
 // not be copied, because it applies to all Gateways in the namespace.
+// Without either, the value comes from another Gateway or the installation.
 func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
@@ -282,6 +291,17 @@ func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services
 				return g.Metadata.Labels[revisionLabel]
 			}
 		}
+	}
+	if f.Namespace.Metadata.Labels[revisionLabel] != "" {
+		return ""
+	}
+	for i := range f.gateways {
+		if revision := f.gateways[i].Metadata.Labels[revisionLabel]; revision != "" {
+			return revision
+		}
+	}
+	if f.istio.NeedsLabel {
+		return f.istio.Revision
 	}
 	return ""
 }
@@ -320,12 +340,23 @@ func PlanCanaryTrafficShift(
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
+	var pods []*kubeObject
 	if o.TrafficPercent > 0 {
-		if steps, more, err = f.retargetPolicies(newWaypoint, services); err != nil {
+		g := f.findGateway(newWaypoint.name)
+		if o.TrafficPercent == 100 && g.takes("workload") && !g.isManuallyDeployedGateway() {
+			pods = f.podsToMove(newWaypoint, o.WorkloadServiceAccount)
+		}
+		if !g.takes("service") {
+			if services = nil; len(pods) == 0 {
+				return nil, nil, fmt.Errorf("waypoint %s does not handle Services: see its label %s", newWaypoint.name,
+					waypointForLabel)
+			}
+		}
+		if steps, more, err = f.retargetPolicies(newWaypoint, slices.Concat(services, pods)); err != nil {
 			return nil, nil, err
 		}
 		var image *string
-		if g := f.findGateway(newWaypoint.name); !g.isManuallyDeployedGateway() &&
+		if !g.isManuallyDeployedGateway() &&
 			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
@@ -334,7 +365,11 @@ func PlanCanaryTrafficShift(
 				newWaitForGatewayProgrammedStep(newWaypoint))
 	}
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
-	return append(steps, sent...), notes, err
+	if err != nil {
+		return nil, nil, err
+	}
+	labeled, more, err := f.movePods(pods, &o)
+	return slices.Concat(steps, sent, labeled), append(notes, more...), err
 }
 
 func existingWaypointsHint(names []string) string {

@@ -58,6 +58,7 @@ func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Namespac
 func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 	t.Helper()
 	f := &NamespaceSnapshot{getObject: fakeObjectGetter(shopPodOwners)}
+	f.istio.RootNamespace, f.istio.TrustDomain = "istio-system", "cluster.local"
 	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, nil }
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
 		var o kubeObject
@@ -77,11 +78,9 @@ func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 // applied.
 func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *NamespaceSnapshot {
 	t.Helper()
-	now := f.allObjectsAsJSON()
+	now := f.objects()
 	for i := range steps {
-		if c := steps[i].equivalentMergePatch; c != nil {
-			now.applyChange(c)
-		}
+		now.apply(&steps[i])
 	}
 	var text strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(now)) {
@@ -154,7 +153,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				case "canary":
 					steps, _, err = PlanCanaryTrafficShift(f, o)
 				case "delete":
-					steps, _, err = f.planDelete("cart-waypoint")
+					steps, _, err = DeleteSteps(f, "cart-waypoint")
 				}
 				if want = strings.ReplaceAll(want, "START", start); start == "" && strings.Contains(want, "%") {
 					want = "refused" // no waypoint for the remaining traffic
@@ -170,7 +169,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					}
 					continue
 				}
-				lost, err := f.FindPoliciesUnenforcedAfterSteps(steps)
+				lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
 				next := stateAfterSteps(t, f, steps)
 				if got := next.formatWaypointsOfTestService(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
@@ -196,14 +195,11 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	loses := func(f *NamespaceSnapshot, steps []KubectlStep) string {
 		t.Helper()
-		lost, err := f.FindPoliciesUnenforcedAfterSteps(steps)
-		if err != nil {
-			t.Fatal(err)
-		}
+		lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
 		return fmt.Sprint(lost)
 	}
 	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := f.planDelete("waypoint")
+	steps, _, err := DeleteSteps(f, "waypoint")
 	if got := loses(f, steps); err != nil ||
 		!strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
 		t.Errorf("the namespace's waypoint is deleted, and loses %s, %v", got, err)
@@ -234,14 +230,9 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.waypointUsersInOtherNamespaces = []kubeObject{}
-	var other kubeObject
-	if err := json.Unmarshal(
-		[]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
-		t.Fatal(err)
-	}
-	f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, other)
-	steps, _, err := f.planDelete("own")
+	f.users, f.others = []string{"web"}, []*NamespaceSnapshot{parseState(t,
+		`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`)}
+	steps, _, err := DeleteSteps(f, "own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
 label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint

@@ -1,29 +1,24 @@
 package rollout
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
-
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"time"
 )
 
 // DeleteSteps returns the kubectl steps that delete a waypoint without losing
 // requests. The steps first remove every label that refers to the waypoint, in
-// any namespace, and then delete the Gateway. If a Service was moved from
-// another waypoint, it is moved back.
+// any namespace, wait until no pod uses it, and then delete the Gateway. If a
+// Service was moved from another waypoint, it is moved back.
 //
 // The steps do not remove the Gateway from the targetRefs of policies and
 // extensions. A stale reference is harmless, whereas a policy without any
 // targetRefs would apply to the whole namespace.
-func DeleteSteps(
-	ctx context.Context, k kubectl.Command, f *NamespaceSnapshot, waypoint string,
-) (steps []KubectlStep, notes []string, err error) {
-	f.findWaypointUseInOtherNamespaces(ctx, k, waypoint)
-	return f.planDelete(waypoint)
-}
-
-func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, notes []string, err error) {
+func DeleteSteps(f *NamespaceSnapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
+	if err := cmp.Or(f.unread["namespace"], f.unread[serviceKind], f.unread[gatewayKind]); err != nil {
+		return nil, nil, err
+	}
 	deleted := waypointRef{f.namespaceName(), waypoint}
 	var waits []KubectlStep
 	var checks []KubectlStep
@@ -31,8 +26,7 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
-		// If the remaining waypoint does not exist,
-		// FindPoliciesUnenforcedAfterSteps reports the consequences.
+		// If the remaining waypoint does not exist, Effects reports the consequences.
 		rest := f.fallbackWaypoint(s, deleted)
 		if isCanaryRollback(s, deleted, 0) && rest.namespace == f.namespaceName() &&
 			f.findGateway(rest.name) != nil &&
@@ -45,41 +39,17 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 		}
 		services[i] = *handedOver
 	}
-	// Change the namespace's label last, because every object without a label
-	// inherits it.
-	for _, list := range [][]kubeObject{
-		services, f.serviceAndWorkloadEntries, f.waypointUsersInOtherNamespaces, {f.Namespace},
-	} {
-		for i := range list {
-			o := &list[i]
-			relabelled, rest := f.detachFromWaypointSteps(o, deleted)
-			steps = append(steps, relabelled...)
-			if len(relabelled) > 0 && (o.Kind == "Service" || o.Kind == "ServiceEntry") {
-				waits = append(waits, newWaitForWaypointBindingStep(o, deleted, true))
-			}
-			if rest != (waypointRef{}) && len(relabelled) > 0 {
-				steps = slices.Insert(steps, 0, newWaitForGatewayProgrammedStep(rest))
-			}
+	for _, n := range f.withUsers() {
+		if n != f {
+			services = n.Services
 		}
-	}
-	if f.namespaceWaypoint() == deleted {
-		for i := range f.Services {
-			if _, named := waypointFromLabels(&f.Services[i], useWaypointLabel, waypointNamespaceLabel); !named {
-				waits = append(waits, newWaitForWaypointBindingStep(&f.Services[i], deleted, true))
-			}
+		detached, awaited, more, err := n.detachNamespace(deleted, services, f.PodWaitTimeout)
+		if err != nil {
+			return nil, nil, err
 		}
+		steps, waits, notes = append(steps, detached...), append(waits, awaited...), append(notes, more...)
 	}
-	var pods []*kubeObject
-	for i := range f.Pods {
-		if own, _ := waypointFromLabels(&f.Pods[i], useWaypointLabel, waypointNamespaceLabel); own == deleted {
-			pods = append(pods, &f.Pods[i])
-		}
-	}
-	labelled, notes, err := f.stepsToSetPodWaypointLabel(pods, "")
-	if err != nil {
-		return nil, nil, err
-	}
-	steps = slices.Concat(checks, h.listStepsInOrder(), steps, labelled, waits)
+	steps = slices.Concat(checks, h.listStepsInOrder(), steps, waits)
 	g := f.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
@@ -104,11 +74,40 @@ func (f *NamespaceSnapshot) planDelete(waypoint string) (steps []KubectlStep, no
 				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
 		}
 	}
-	if len(f.otherNamespaceReadErrors) > 0 && g != nil {
-		notes = append(notes, "cannot check other namespaces for mesh-wide policies or for labels that refer to this "+
-			"waypoint: "+f.otherNamespaceReadErrors[0])
+	if g != nil && g.isManuallyDeployedGateway() {
+		notes = append(notes, "istiod does not manage the Deployment of waypoint "+waypoint+", so it keeps running: "+
+			"remove it with the tool that installed it, such as helm uninstall")
 	}
 	return steps, notes, nil
+}
+
+// detachNamespace returns the steps that remove the labels for the waypoint
+// deleted from f, whose Services are services by then, and the steps that wait
+// for the effect.
+func (f *NamespaceSnapshot) detachNamespace(
+	deleted waypointRef, services []kubeObject, timeout time.Duration,
+) (steps, waits []KubectlStep, notes []string, err error) {
+	// Change the namespace's label last, because every object without a label
+	// inherits it.
+	for _, o := range slices.Concat(services, f.serviceAndWorkloadEntries, []kubeObject{f.Namespace}) {
+		relabeled, rest := f.detachFromWaypointSteps(&o, deleted)
+		steps = append(steps, relabeled...)
+		if rest != (waypointRef{}) && len(relabeled) > 0 {
+			steps = slices.Insert(steps, 0, newWaitForGatewayProgrammedStep(rest))
+		}
+		uses := f.effectiveWaypointOfObject(&o) == deleted
+		if o.Kind != "Service" && o.Kind != "ServiceEntry" || len(relabeled) == 0 && !uses {
+			continue
+		}
+		waits = append(waits, newWaitForWaypointBindingStep(&o, deleted, true))
+		for _, e := range f.extensionResources {
+			if uses && f.fallbackWaypoint(&o, deleted) == (waypointRef{}) && e.targets(o.Kind, o.Metadata.Name) {
+				addOnce(&notes, "%s will have no effect on %s without a waypoint", describeObject(&e), describeObject(&o))
+			}
+		}
+	}
+	labeled, replaced, more, err := f.detachPods(deleted, "", timeout)
+	return append(steps, labeled...), append(waits, replaced...), append(notes, more...), err
 }
 
 // detachFromWaypointSteps returns the kubectl steps that remove all labels and

@@ -11,6 +11,9 @@
 //		fmt.Println(s.ShellCommand(kubectl.DefaultCommand))
 //	}
 //
+// [NamespaceSnapshot.Effects] predicts how the steps change decisions, and
+// [NamespaceSnapshot.Run] runs them and verifies the result.
+//
 // Every change is planned as a list of kubectl steps, so that users can review
 // the steps or run them manually.
 package rollout

@@ -31,8 +31,6 @@ func (f *NamespaceSnapshot) checkCanarySupport(percent int) (notes []string, err
 	return notes, nil
 }
 
-func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
-
 // versionPin returns the value of [envoyfilter.PinAnnotation] that a new
 // gowaypoint waypoint needs to get the same EnvoyFilter patches as Envoy, or ""
 // if it needs none. The waypoint will serve the objects in moved.
@@ -84,8 +82,7 @@ func (r *StatusReport) checkEnvoyFilterVersions(f *NamespaceSnapshot, proxies []
 	}
 	filters, err := f.readEnvoyFilters()
 	if err != nil {
-		r.addCheck("policy", Warning, "not checked: EnvoyFilters that are limited to a proxyVersion: "+oneLine(err),
-			"Ask a cluster admin to run this command.")
+		r.addNotChecked("policy", "EnvoyFilters that are limited to a proxyVersion", err)
 	}
 	envoy := cmp.Or(f.istio.Version, "VERSION")
 	var reported []string

@@ -105,11 +105,11 @@ func TestDeleteFindsPoliciesInRootNamespace(t *testing.T) {
 		`"metadata":{"name":"mesh-wide","namespace":"policies"},"spec":{"targetRefs":[{"group":"gateway.networking.k8s.io",`+
 		`"kind":"GatewayClass","name":"istio-waypoint"}],"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]}}`)
 	f.istio.RootNamespace = "policies"
-	steps, _, err := f.planDelete("waypoint")
+	steps, _, err := DeleteSteps(f, "waypoint")
 	if err != nil {
 		t.Fatal(err)
 	}
-	lost, err := f.FindPoliciesUnenforcedAfterSteps(steps)
+	lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
 	if err != nil || !strings.Contains(fmt.Sprint(lost), "policies/mesh-wide") {
 		t.Errorf("deleting the waypoint stops enforcing %v (error %v), want policies/mesh-wide among them", lost, err)
 	}

@@ -3,20 +3,25 @@ package rollout
 import (
 	"encoding/json"
 	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // These are the labels and annotations that configure Istio's waypoints.
 const (
-	useWaypointLabel       = "istio.io/use-waypoint"
-	waypointNamespaceLabel = "istio.io/use-waypoint-namespace"
+	useWaypointLabel       = mesh.LabelUseWaypoint
+	waypointNamespaceLabel = mesh.LabelUseWaypointNamespace
 	canaryLabel            = "istio.io/use-waypoint-canary"
 	canaryNamespaceLabel   = "istio.io/use-waypoint-canary-namespace"
 	canaryWeightAnnotation = "istio.io/use-waypoint-canary-weight"
-	waypointForLabel       = "istio.io/waypoint-for"
-	revisionLabel          = "istio.io/rev"
+	waypointForLabel       = mesh.LabelWaypointFor
+	revisionLabel          = mesh.LabelRevision
 	proxyImageAnnotation   = "sidecar.istio.io/proxyImage"
-	gatewayNameLabel       = "gateway.networking.k8s.io/gateway-name" // set on a waypoint's pods
-	waypointClass          = "istio-waypoint"
+	gatewayNameLabel       = manifest.GatewayNameLabel // set on a waypoint's pods
+	waypointClass          = istio.WaypointClass
 	// previousWaypointAnnotation records the waypoint label that a Service or
 	// pod had before the rollout, so that a rollback can restore it.
 	previousWaypointAnnotation = "gowaypoint.io/waypoint-before"
@@ -38,12 +43,14 @@ type kubeObject struct {
 	Spec struct {
 		Selector           any    `json:"selector"`           // of a Service
 		ServiceAccountName string `json:"serviceAccountName"` // of a Pod
+		NodeName           string `json:"nodeName"`           // of a Pod
+		ClusterIP          string `json:"clusterIP"`          // of a Service
 		// Of a policy or an extension.
-		TargetRefs       []targetRef       `json:"targetRefs"`
-		TargetRef        *targetRef        `json:"targetRef"`
-		PodSelector      podSelector       `json:"podSelector"`      // of a NetworkPolicy
-		GatewayClassName string            `json:"gatewayClassName"` // of a Gateway
-		Listeners        []gatewayListener `json:"listeners"`        // of a Gateway
+		TargetRefs       []targetRef        `json:"targetRefs"`
+		TargetRef        *targetRef         `json:"targetRef"`
+		PodSelector      mesh.LabelSelector `json:"podSelector"`      // of a NetworkPolicy
+		GatewayClassName string             `json:"gatewayClassName"` // of a Gateway
+		Listeners        []gatewayListener  `json:"listeners"`        // of a Gateway
 		// Of a Gateway; a ServiceEntry has strings.
 		Addresses      any `json:"addresses"`
 		Infrastructure any `json:"infrastructure"` // of a Gateway
@@ -67,7 +74,66 @@ func (o *kubeObject) UnmarshalJSON(b []byte) error {
 }
 
 type gatewayListener struct {
-	Protocol string `json:"protocol"`
+	Protocol      string `json:"protocol"`
+	AllowedRoutes struct {
+		Namespaces mesh.AllowedRoutes `json:"namespaces"`
+	} `json:"allowedRoutes"`
+}
+
+// isShared reports whether other namespaces may use the Gateway o.
+func (o *kubeObject) isShared() bool {
+	return slices.ContainsFunc(o.Spec.Listeners, func(l gatewayListener) bool {
+		return l.AllowedRoutes.Namespaces.From == "All" || l.AllowedRoutes.Namespaces.From == "Selector"
+	})
+}
+
+// allows reports whether the Gateway o accepts the traffic of a Namespace.
+func (o *kubeObject) allows(namespace *kubeObject) bool {
+	var allowed mesh.AllowedRoutes
+	if i := slices.IndexFunc(o.Spec.Listeners, gatewayListener.isHBONE); i >= 0 {
+		allowed = o.Spec.Listeners[i].AllowedRoutes.Namespaces
+	}
+	return allowed.Allows(o.Metadata.Namespace, namespace.Metadata.Name, namespace.Metadata.Labels)
+}
+
+func (o *kubeObject) isDryRun() bool {
+	dry, _ := strconv.ParseBool(o.Metadata.Annotations[istio.DryRun]) // an invalid value means false
+	return dry
+}
+
+// takes reports whether the Gateway o handles "service" or "workload" traffic.
+func (o *kubeObject) takes(traffic string) bool {
+	return (&istio.Gateway{For: o.Metadata.Labels[waypointForLabel]}).Takes(traffic)
+}
+
+// isFinished reports whether o is a pod that will not run again.
+func (o *kubeObject) isFinished() bool {
+	return o.Status.Phase == "Succeeded" || o.Status.Phase == "Failed"
+}
+
+// decode returns a new copy of the complete object.
+func (o *kubeObject) decode() (all jsonObject) {
+	_ = json.Unmarshal(o.raw, &all) // this JSON has been decoded before
+	return all
+}
+
+// waypointMetadata returns a merge patch for metadata that restores the current
+// waypoint labels and annotations of o.
+func (o *kubeObject) waypointMetadata() jsonObject {
+	current := func(from map[string]string, keys ...string) jsonObject {
+		out := jsonObject{}
+		for _, key := range keys {
+			out[key] = nil
+			if value, ok := from[key]; ok {
+				out[key] = value
+			}
+		}
+		return out
+	}
+	return jsonObject{
+		"labels":      current(o.Metadata.Labels, useWaypointLabel, waypointNamespaceLabel, canaryLabel, canaryNamespaceLabel),
+		"annotations": current(o.Metadata.Annotations, canaryWeightAnnotation, previousWaypointAnnotation),
+	}
 }
 
 func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
@@ -100,17 +166,6 @@ type targetRef struct {
 	Namespace string `json:"namespace,omitempty"`
 }
 
-type podSelector struct {
-	MatchLabels      map[string]string `json:"matchLabels"`
-	MatchExpressions []matchExpression `json:"matchExpressions"`
-}
-
-type matchExpression struct {
-	Key      string   `json:"key"`
-	Operator string   `json:"operator"`
-	Values   []string `json:"values"`
-}
-
 type statusCondition struct {
 	Type    string `json:"type"`
 	Status  string `json:"status"`
@@ -124,13 +179,12 @@ type objectList struct {
 
 // selectsPod reports whether the selector of the Service o matches pod.
 func (o *kubeObject) selectsPod(pod *kubeObject) bool {
-	selector, _ := o.Spec.Selector.(map[string]any)
-	for name, value := range selector {
-		if pod.Metadata.Labels[name] != value {
-			return false
-		}
+	selector := map[string]string{}
+	fields, _ := o.Spec.Selector.(jsonObject)
+	for name := range fields {
+		selector[name] = stringAt(fields, name)
 	}
-	return len(selector) > 0
+	return len(selector) > 0 && mesh.Selects(selector, pod.Metadata.Labels)
 }
 
 // serviceAccount returns the service account that the pod o runs as.

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,6 +25,10 @@ type KubectlStep struct {
 	// equivalentMergePatch describes the step's effect on the cluster. It is
 	// nil for a step that only waits.
 	equivalentMergePatch *kubeObjectMergePatch
+	// podPatches describes the effect on the pods of a changed template, and
+	// undo reverts that change.
+	podPatches []kubeObjectMergePatch
+	undo       *KubectlStep
 	// awaitedReadiness, if set, replaces the kubectl invocation when the step
 	// is run, so that the command can report progress and the reason why a pod
 	// fails.
@@ -43,6 +48,10 @@ func newSleepStep(d time.Duration) KubectlStep {
 type ExpectedKubectlOutput struct {
 	Substring      string
 	MustNotContain bool
+	// Timeout limits the wait, and Awaited describes it in the error. The
+	// defaults are for istiod.
+	Timeout time.Duration
+	Awaited string
 }
 
 func (u *ExpectedKubectlOutput) isMet(output string) bool {
@@ -100,11 +109,7 @@ func RunKubectlSteps(ctx context.Context, k kubectl.Command, steps []KubectlStep
 				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
 			}
 		case s.pauseDuration > 0:
-			select {
-			case <-ctx.Done():
-				err = ctx.Err()
-			case <-time.After(s.pauseDuration):
-			}
+			err = sleep(ctx, s.pauseDuration)
 		case s.RepeatUntil != nil:
 			err = s.pollUntilMet(ctx, k)
 		default:
@@ -120,15 +125,16 @@ func RunKubectlSteps(ctx context.Context, k kubectl.Command, steps []KubectlStep
 }
 
 func (s *KubectlStep) pollUntilMet(ctx context.Context, k kubectl.Command) error {
-	ctx, cancel := context.WithTimeout(ctx, istiodTimeout)
+	timeout := cmp.Or(s.RepeatUntil.Timeout, istiodTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	last := ""
 	for {
 		b, err := k.Run(ctx, "", s.Args...)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q",
-				istiodTimeout, k.CommandLine(s.Args...), last)
+			return fmt.Errorf("timed out after %v waiting for %s: %s returned %q", timeout,
+				cmp.Or(s.RepeatUntil.Awaited, "istiod to apply the change"), k.CommandLine(s.Args...), last)
 		case err != nil:
 			return err
 		}
@@ -176,7 +182,7 @@ func newLabelOrAnnotateStep(verb, field string, o *kubeObject, values jsonObject
 
 // patchStep returns a step that applies a JSON merge patch to o.
 func patchStep(o *kubeObject, patch jsonObject) KubectlStep {
-	b, _ := json.Marshal(patch) // only strings, so this cannot fail
+	b, _ := json.Marshal(patch) // decoded JSON encodes
 	return KubectlStep{
 		Args: []string{
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",

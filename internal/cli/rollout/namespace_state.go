@@ -1,16 +1,13 @@
 package rollout
 
 import (
-	"cmp"
-	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 // A NamespaceSnapshot is a snapshot of the resources in a namespace that affect
@@ -26,20 +23,21 @@ type NamespaceSnapshot struct {
 	// which can use a waypoint as Services do.
 	serviceAndWorkloadEntries []kubeObject
 	gateways                  []kubeObject
-	// policies are the AuthorizationPolicies and RequestAuthentications of this
-	// namespace and of Istio's root namespace.
-	policies           []kubeObject
-	extensionResources []kubeObject // objects of extensionKinds
-	// waypointUsersInOtherNamespaces are the objects in other namespaces whose
-	// labels name a waypoint of this namespace.
-	waypointUsersInOtherNamespaces []kubeObject
+	policies                  []kubeObject // AuthorizationPolicies and RequestAuthentications
+	extensionResources        []kubeObject // the other kinds that can target a Gateway
+	routing                   []kubeObject // routes and PeerAuthentications
+	networkPolicies           []kubeObject
+	unread                    map[string]error // by kind
 
-	networkPolicies []kubeObject
-	// extensionReadErrors are the errors from reading resources that could deny
-	// requests at a waypoint.
-	extensionReadErrors []string
-	// otherNamespaceReadErrors are the errors from reading other namespaces.
-	otherNamespaceReadErrors []string
+	// others are the namespaces that use a waypoint of this one, or whose
+	// waypoints this one uses. users names the former, unless usersErr is set.
+	others   []*NamespaceSnapshot
+	users    []string
+	usersErr error
+	// meshWide holds the objects of the root namespace, unless that is this one
+	// or among others.
+	meshWide    []kubeObject
+	meshWideErr error
 
 	istio installation.Istio
 	// readEnvoyFilters reads the EnvoyFilters of this namespace and of the root
@@ -50,40 +48,34 @@ type NamespaceSnapshot struct {
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
-// kindsRequiringReadAccess are the resource kinds that must be readable for any
-// command to work.
-const kindsRequiringReadAccess = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
+// in returns the snapshot of the named namespace, or nil if it was not read.
+func (f *NamespaceSnapshot) in(name string) *NamespaceSnapshot {
+	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+		if n.namespaceName() == name {
+			return n
+		}
+	}
+	return nil
+}
 
-// ReadNamespace reads the resources of the namespace of a waypoint, along with
-// the mesh-wide policies that may apply to it.
-func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Options) (*NamespaceSnapshot, error) {
-	namespace := o.Namespace
-	f := &NamespaceSnapshot{getObject: func(kind, name string) (*kubeObject, error) {
-		var o kubeObject
-		return &o, k.Get(ctx, &o, kind, name, "-n", namespace)
-	}}
-	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, namespace) }
-	if err := k.Get(ctx, &f.Namespace, "namespace", namespace); err != nil {
-		return nil, err
+// withUsers returns f and the namespaces that refer to its waypoints.
+func (f *NamespaceSnapshot) withUsers() []*NamespaceSnapshot {
+	all := []*NamespaceSnapshot{f}
+	for _, name := range f.users {
+		all = append(all, f.in(name))
 	}
-	var all objectList
-	if err := k.Get(ctx, &all, kindsRequiringReadAccess, "-n", namespace); err != nil {
-		return nil, err
+	return all
+}
+
+// gateway returns the Gateway w of any namespace, or nil if it was not found.
+// The result missing is true if it is known not to exist.
+func (f *NamespaceSnapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
+	n := f.in(w.namespace)
+	if n == nil {
+		return nil, false
 	}
-	f.addObjects(all.Items)
-	f.istio = *installation.Discover(ctx, k, o)
-	if f.istio.MeshErr != nil {
-		f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, f.istio.MeshErr.Error())
-	}
-	var root objectList
-	if err := k.Get(ctx, &root, "authorizationpolicies.security.istio.io,requestauthentications.security.istio.io",
-		"-n", f.istio.RootNamespace); err != nil {
-		f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, err.Error())
-	} else if namespace != f.istio.RootNamespace {
-		f.addObjects(root.Items)
-	}
-	f.readExtensions(ctx, k, namespace)
-	return f, nil
+	g = n.findGateway(w.name)
+	return g, g == nil && n.unread[gatewayKind] == nil
 }
 
 // addObjects stores each Kubernetes object in the field of f that holds objects
@@ -93,6 +85,7 @@ func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
 		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.serviceAndWorkloadEntries,
 		"WorkloadEntry":       &f.serviceAndWorkloadEntries,
 		"AuthorizationPolicy": &f.policies, "RequestAuthentication": &f.policies, "NetworkPolicy": &f.networkPolicies,
+		"HTTPRoute": &f.routing, "VirtualService": &f.routing, "PeerAuthentication": &f.routing,
 	}
 	for _, o := range objects {
 		list := lists[o.Kind]
@@ -100,25 +93,6 @@ func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
 			list = &f.extensionResources
 		}
 		*list = append(*list, o)
-	}
-}
-
-// findWaypointUseInOtherNamespaces finds the Kubernetes objects in other
-// namespaces that are labeled to use the given waypoint. They can use the
-// waypoint only if its Gateway permits that.
-func (f *NamespaceSnapshot) findWaypointUseInOtherNamespaces(ctx context.Context, k kubectl.Command, waypoint string) {
-	for _, label := range []string{useWaypointLabel, canaryLabel} {
-		var all objectList
-		if err := k.Get(ctx, &all, "namespaces,services,serviceentries.networking.istio.io", "-A", "-l",
-			label+"="+waypoint); err != nil {
-			f.otherNamespaceReadErrors = append(f.otherNamespaceReadErrors, err.Error())
-			return
-		}
-		for _, o := range all.Items {
-			if o.namespace() != f.namespaceName() {
-				f.waypointUsersInOtherNamespaces = append(f.waypointUsersInOtherNamespaces, o)
-			}
-		}
 	}
 }
 
@@ -147,20 +121,16 @@ func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 // The result named is true if the name label is present. If that label has the
 // value "none", named is true and p is the zero value.
 func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
-	name, named := o.Metadata.Labels[label]
-	if name == "" || name == "none" {
-		return waypointRef{}, named
-	}
-	return waypointRef{cmp.Or(o.Metadata.Labels[namespaceLabel], o.namespace()), name}, true
+	_, named = o.Metadata.Labels[label]
+	p.namespace, p.name = mesh.WaypointNamed(o.namespace(), o.Metadata.Labels, label, namespaceLabel)
+	return p, named
 }
 
 // effectiveWaypointOfObject returns the waypoint of a Service or pod: the one
 // that its own label names, or else that of the namespace.
 func (f *NamespaceSnapshot) effectiveWaypointOfObject(o *kubeObject) waypointRef {
-	if p, named := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); named {
-		return p
-	}
-	return f.namespaceWaypoint()
+	namespace, name := mesh.Waypoint(f.namespaceName(), o.Metadata.Labels, f.Namespace.Metadata.Labels)
+	return waypointRef{namespace, name}
 }
 
 // namespaceWaypoint returns the waypoint that the namespace's label names.
@@ -201,10 +171,4 @@ func (f *NamespaceSnapshot) serviceAccounts() []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(all))
-}
-
-// isUnknownKind reports whether err is kubectl's error for a resource kind that
-// the cluster does not have. An Istio installation may lack some kinds.
-func isUnknownKind(err error) bool {
-	return strings.Contains(err.Error(), "the server doesn't have a resource type")
 }

@@ -16,11 +16,12 @@ import (
 // The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
 var fakeKubectlOutput = map[string]string{
 	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
-	kindsRequiringReadAccess:                `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
+	podKind:                                 `{"items":[{"kind":"Pod","metadata":{"name":"a"}}]}`,
+	gatewayKind:                             `{"items":[{"kind":"Gateway","metadata":{"name":"old"}}]}`,
 	"envoyfilters.networking.istio.io":      `{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}`,
 	"trafficextensions.extensions.istio.io": `error: the server doesn't have a resource type "trafficextensions"`,
 	"telemetries.telemetry.istio.io":        `Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden`,
-	networkPolicyKind:                       `{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}`,
+	"networkpolicies.networking.k8s.io":     `{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}`,
 }
 
 // TestMain runs the tests, unless a test has started this binary as a fake
@@ -78,9 +79,9 @@ func TestReadNamespace(t *testing.T) {
 		len(f.Pods) != 1 || f.findGateway("old") == nil {
 		t.Errorf("%+v", f)
 	}
-	if len(f.extensionReadErrors) != 1 ||
-		!strings.Contains(f.extensionReadErrors[0], "telemetries.telemetry.istio.io is forbidden") {
-		t.Errorf("%q", f.extensionReadErrors)
+	const want = "telemetries.telemetry.istio.io is forbidden"
+	if len(f.unread) != 1 || !strings.Contains(joinUnread(f.unread).Error(), want) {
+		t.Errorf("got read errors %v, want only %q", f.unread, want)
 	}
 }
 

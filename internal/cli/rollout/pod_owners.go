@@ -1,10 +1,12 @@
 package rollout
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // podTemplatePaths are the paths at which the owners of pods keep the pods'
@@ -25,12 +27,15 @@ var podTemplatePaths = [][]string{
 func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(
 	pods []*kubeObject, waypoint string,
 ) (steps []KubectlStep, notes []string, err error) {
-	done := map[string]bool{}
+	stepOf := map[string]int{} // by owner
 	for _, p := range pods {
 		labels := jsonObject{useWaypointLabel: waypoint}
 		meta := jsonObject{"labels": labels}
 		own, named := p.Metadata.Labels[useWaypointLabel]
 		_, kept := p.Metadata.Annotations[previousWaypointAnnotation]
+		if _, set := p.Metadata.Labels[waypointNamespaceLabel]; set {
+			labels[waypointNamespaceLabel] = nil
+		}
 		switch {
 		case waypoint == "":
 			if labels[useWaypointLabel] = waypointLabelBeforeRollout(p); kept {
@@ -43,16 +48,95 @@ func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(
 		if err != nil {
 			return nil, nil, err
 		}
-		if key := templateOwner.Kind + templateOwner.Metadata.Name; done[key] {
-			continue
-		} else if done[key] = true; templateOwner.Kind == "Job" {
-			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable",
-				templateOwner.Metadata.Name))
+		if templateOwner.Kind == "Job" {
+			addOnce(&notes, "Job %s is left unchanged because a Job's pod template is immutable",
+				templateOwner.Metadata.Name)
 			continue
 		}
-		steps = append(steps, patchStep(templateOwner, nestJSONUnderPath(path, meta)))
+		key := describeObject(templateOwner)
+		if _, planned := stepOf[key]; !planned {
+			step := patchStep(templateOwner, nestJSONUnderPath(path, meta))
+			if waypoint != "" {
+				step.undo = new(patchStep(templateOwner, nestJSONUnderPath(path, p.waypointMetadata())))
+			}
+			stepOf[key], steps = len(steps), append(steps, step)
+		}
+		step := &steps[stepOf[key]]
+		step.podPatches = append(step.podPatches,
+			kubeObjectMergePatch{"Pod", p.Metadata.Namespace, p.Metadata.Name, jsonObject{"metadata": meta}})
 	}
 	return steps, notes, nil
+}
+
+// detachPods returns the steps that move pods off the waypoint w, and the steps
+// that wait until they have been replaced. An empty account selects all pods.
+func (f *NamespaceSnapshot) detachPods(
+	w waypointRef, account string, timeout time.Duration,
+) (steps, waits []KubectlStep, notes []string, err error) {
+	var pods []*kubeObject
+	var selectors []string
+	for i := range f.Pods {
+		p := &f.Pods[i]
+		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
+		if own != w || p.isFinished() || account != "" && p.serviceAccount() != account {
+			continue
+		}
+		pods = append(pods, p)
+		if p.Metadata.Labels[waypointNamespaceLabel] == "" {
+			addOnce(&selectors, "%s=%s,!%s", useWaypointLabel, w.name, waypointNamespaceLabel)
+		} else {
+			addOnce(&selectors, "%s=%s,%s=%s", useWaypointLabel, w.name, waypointNamespaceLabel, w.namespace)
+		}
+	}
+	fields := "status.phase!=Succeeded,status.phase!=Failed"
+	if account != "" {
+		fields += ",spec.serviceAccountName=" + account
+	}
+	for _, selector := range selectors {
+		waits = append(waits, KubectlStep{
+			Args: []string{
+				"get", "pods", "-n", f.namespaceName(), "-l", selector, "--field-selector", fields, "-o", "name",
+			},
+			RepeatUntil: &ExpectedKubectlOutput{
+				Substring: "pod/", MustNotContain: true, Timeout: cmp.Or(timeout, DefaultTimeout),
+				Awaited: "the pods that use waypoint " + w.String() + " to be replaced; it keeps serving them, so " +
+					"run the command again when they are gone",
+			},
+		})
+	}
+	if steps, notes, err = f.stepsToSetPodWaypointLabel(pods, ""); len(steps) > 0 {
+		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
+	}
+	return steps, waits, notes, err
+}
+
+// podsToMove returns the pods of the service account that lack a label for the
+// waypoint w.
+func (f *NamespaceSnapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
+	for i := range f.Pods {
+		p := &f.Pods[i]
+		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
+		if own != w && p.serviceAccount() == account && p.Metadata.Labels[gatewayNameLabel] == "" {
+			pods = append(pods, p)
+		}
+	}
+	return pods
+}
+
+// movePods returns the steps that send the traffic of pods to o's waypoint. At
+// 0%, they move the service account's pods off that waypoint instead.
+func (f *NamespaceSnapshot) movePods(
+	pods []*kubeObject, o *DedicatedWaypointOptions,
+) (steps []KubectlStep, notes []string, err error) {
+	if o.TrafficPercent == 0 {
+		steps, waits, notes, err := f.detachPods(waypointRef{f.namespaceName(), o.WaypointName},
+			o.WorkloadServiceAccount, f.PodWaitTimeout)
+		return append(steps, waits...), notes, err
+	}
+	if steps, notes, err = f.stepsToSetPodWaypointLabel(pods, o.WaypointName); len(steps) > 0 {
+		notes = append(notes, "the pods will restart because the label is added to their pod templates")
+	}
+	return steps, notes, err
 }
 
 func nestJSONUnderPath(path []string, value jsonObject) jsonObject {

@@ -1,60 +1,9 @@
 package rollout
 
 import (
-	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
-
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
-
-// extensionKinds are the resource kinds, other than policies, that can target a
-// Gateway. An EnvoyFilter, a WasmPlugin or a TrafficExtension can deny
-// requests.
-var extensionKinds = []string{
-	"envoyfilters.networking.istio.io", "wasmplugins.extensions.istio.io", "trafficextensions.extensions.istio.io",
-	"telemetries.telemetry.istio.io",
-}
-
-// serviceAndWorkloadEntryKinds are the resource kinds, other than Services and
-// pods, that can use a waypoint.
-var serviceAndWorkloadEntryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
-
-// networkPolicyKind is the resource kind of NetworkPolicies. They select pods
-// by label, so one can apply to the pods of a single waypoint.
-const networkPolicyKind = "networkpolicies.networking.k8s.io"
-
-// readExtensions uses kubectl to load the namespace's EnvoyFilters, WasmPlugins
-// and other resources that can be attached to a waypoint, apart from
-// authorization policies. If reading all kinds in one call fails, it reads each
-// kind separately, because some may not be installed or readable.
-//
-// Read errors are saved in f instead of being returned. retargetPolicies
-// reports them only if a Service is moved away from a waypoint.
-func (f *NamespaceSnapshot) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
-	kinds := slices.Concat(extensionKinds, serviceAndWorkloadEntryKinds, []string{networkPolicyKind})
-	var all objectList
-	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
-		f.addObjects(all.Items)
-		return
-	}
-	found, errs := make([]objectList, len(kinds)), make([]error, len(kinds))
-	var calls sync.WaitGroup
-	for i, kind := range kinds {
-		calls.Go(func() { errs[i] = k.Get(ctx, &found[i], kind, "-n", namespace) })
-	}
-	calls.Wait()
-	for i, err := range errs {
-		switch {
-		case err == nil:
-			f.addObjects(found[i].Items)
-		case !isUnknownKind(err):
-			f.extensionReadErrors = append(f.extensionReadErrors, err.Error())
-		}
-	}
-}
 
 // retargetPolicies returns the steps that keep policies and extensions in
 // effect when the given objects move to newWaypoint. Each resource that targets
@@ -71,22 +20,18 @@ func (f *NamespaceSnapshot) retargetPolicies(
 		old := f.effectiveWaypointOfObject(moved)
 		switch {
 		case old == waypointRef{} || old == newWaypoint:
+		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
+			return nil, nil, fmt.Errorf("%s has labels for a waypoint in namespace %s, which a rollback could not "+
+				"restore: move them to the Namespace first", describeObject(moved), old.namespace)
 		case old.namespace != newWaypoint.namespace:
-			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
-				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace,
-				newWaypoint.namespace,
-				waypointNamespaceLabel)
+			// A policy cannot target a Gateway in another namespace.
+			notes = append(notes, f.in(old.namespace).unusedExtensionNotes(old.name, describeObject(moved))...)
 		case !slices.Contains(oldWaypoints, old.name):
 			oldWaypoints = append(oldWaypoints, old.name)
 		}
 	}
 	if len(oldWaypoints) == 0 {
 		return nil, nil, nil
-	}
-	if f.extensionReadErrors != nil {
-		return nil, nil, fmt.Errorf("cannot read all resources that may target waypoint %s, so waypoint %s might "+
-			"allow requests that are denied today; rerun the command with permission to read them:\n%s",
-			strings.Join(oldWaypoints, ", "), newWaypoint.name, strings.Join(f.extensionReadErrors, "\n"))
 	}
 	if err := f.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err
@@ -125,7 +70,9 @@ const maxTargetRefs = 16
 func (f *NamespaceSnapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
 		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
-			return p.Spec.PodSelector.selectsGateway(gateway)
+			// A policy that selects every pod is not meant for the waypoint.
+			return p.Spec.PodSelector.Selects(map[string]string{gatewayNameLabel: gateway}) &&
+				!p.Spec.PodSelector.Selects(nil)
 		})
 	}
 	for _, old := range oldWaypoints {
@@ -138,21 +85,27 @@ func (f *NamespaceSnapshot) checkNetworkPolicies(oldWaypoints []string, waypoint
 	return nil
 }
 
-// selectsGateway reports whether s selects the pods of the given Gateway by the
-// gateway name label.
-func (s *podSelector) selectsGateway(gateway string) bool {
-	return s.MatchLabels[gatewayNameLabel] == gateway ||
-		slices.ContainsFunc(s.MatchExpressions, func(e matchExpression) bool {
-			return e.Key == gatewayNameLabel && e.Operator == "In" && slices.Contains(e.Values, gateway)
-		})
+// unusedExtensionNotes returns a note for each extension of the named Gateway,
+// which will stop applying to the traffic of what. f may be nil.
+func (f *NamespaceSnapshot) unusedExtensionNotes(gateway, what string) (notes []string) {
+	if f == nil {
+		return nil
+	}
+	for _, e := range f.extensionResources {
+		if e.targetsGateway(gateway) {
+			notes = append(notes, fmt.Sprintf("%s in namespace %s will no longer apply to %s", describeObject(&e),
+				f.namespaceName(), what))
+		}
+	}
+	return notes
 }
 
 // targetsGateway reports whether the policy or extension o targets the named
 // Gateway.
-func (o *kubeObject) targetsGateway(gateway string) bool {
-	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool {
-		return r.Kind == "Gateway" && r.Name == gateway
-	})
+func (o *kubeObject) targetsGateway(gateway string) bool { return o.targets("Gateway", gateway) }
+
+func (o *kubeObject) targets(kind, name string) bool {
+	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool { return r.Kind == kind && r.Name == name })
 }
 
 // targetRefs returns all targets of the policy or extension o, including one in

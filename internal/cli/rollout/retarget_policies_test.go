@@ -34,8 +34,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
-	if lost, err := f.FindPoliciesUnenforcedAfterSteps(steps); err != nil || len(lost) > 0 {
-		t.Errorf("%v %v", lost, err)
+	if lost := f.Effects(nil, "cart-waypoint", steps).Unsafe; len(lost) > 0 {
+		t.Errorf("got unsafe changes %q, want none", lost)
 	}
 	// At 0% no traffic moves, so no policy needs to be retargeted.
 	o.TrafficPercent = 0
@@ -50,9 +50,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 	for want, change := range map[string]func(*NamespaceSnapshot){
 		"waypoint in namespace infra": func(f *NamespaceSnapshot) {
-			f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra"
+			f.Services[0].Metadata.Labels = map[string]string{useWaypointLabel: "a", waypointNamespaceLabel: "infra"}
 		},
-		"cannot read all resources": func(f *NamespaceSnapshot) { f.extensionReadErrors = []string{"forbidden"} },
 		"Istio's maximum of 16 targetRefs": func(f *NamespaceSnapshot) {
 			f.extensionResources = parseState(t,
 				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
@@ -76,12 +75,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 			}
 		}
 	}
-	f := shopNamespaceState(t, "")
-	f.extensionReadErrors = []string{"forbidden"}
-	if _, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
-		t.Errorf("who leaves no waypoint loses nothing: %v", err)
-	}
-	f = shopNamespaceState(t, "waypoint",
+	f := shopNamespaceState(t, "waypoint",
 		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
 	if _, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Error(err)
@@ -99,7 +93,7 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	f = stateAfterSteps(t, f, steps)
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
 	f.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
-	steps, _, err = f.planDelete("cart-waypoint")
+	steps, _, err = DeleteSteps(f, "cart-waypoint")
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
 		t.Errorf("%v\n%s", err, got)

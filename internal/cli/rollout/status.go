@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,14 +34,18 @@ type StatusCheck struct {
 	Message string      `json:"message"`
 	// Hint suggests a fix. It is set for every check that did not pass.
 	Hint string `json:"hint,omitempty"`
+	// NotChecked is true for a Warning about a check that could not run.
+	NotChecked bool `json:"notChecked,omitempty"`
 }
 
 // A StatusReport is the result of [Status]. Scripts rely on its JSON keys.
 type StatusReport struct {
-	Namespace string        `json:"namespace"`
-	Gateway   string        `json:"gateway"`
-	OK        bool          `json:"ok"`
-	Checks    []StatusCheck `json:"checks"`
+	Namespace string `json:"namespace"`
+	Gateway   string `json:"gateway"`
+	OK        bool   `json:"ok"`
+	// NotChecked is the number of checks that could not run.
+	NotChecked int           `json:"notChecked"`
+	Checks     []StatusCheck `json:"checks"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
 }
@@ -48,49 +53,111 @@ type StatusReport struct {
 func (r *StatusReport) addPassedCheck(name, message string) { r.addCheck(name, Passed, message, "") }
 
 func (r *StatusReport) addCheck(name string, result CheckResult, message, hint string) {
-	r.Checks = append(r.Checks, StatusCheck{name, result, message, hint})
+	r.Checks = append(r.Checks, StatusCheck{Name: name, Result: result, Message: message, Hint: hint})
 	r.OK = r.OK && result != Failed
 }
 
-// Status checks whether a waypoint works, using the observed state of the
-// cluster and of each replica. An empty name selects the default waypoint. The
-// error is non-nil only if the namespace cannot be read.
+// addNotChecked records that err prevented the check of what.
+func (r *StatusReport) addNotChecked(name, what string, err error) {
+	hint := "Run the command again, or check this yourself."
+	if strings.Contains(err.Error(), "missing permission") {
+		hint = "Ask a cluster admin for this permission, or to run this command."
+	}
+	r.addCheck(name, Warning, "not checked: "+what+": "+oneLine(err), hint)
+	r.Checks[len(r.Checks)-1].NotChecked = true
+	r.NotChecked++
+}
+
+func (r *StatusReport) waypoint() waypointRef { return waypointRef{r.Namespace, r.Gateway} }
+
+// Status checks whether a waypoint does what the labels and policies ask for,
+// using the observed state of the cluster and of each replica. An empty name
+// selects the default waypoint. The error is non-nil only if the namespace
+// cannot be read.
 func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*StatusReport, error) {
 	f, err := ReadNamespace(ctx, k, installation.Options{Namespace: namespace, Gateway: waypoint})
 	if err != nil {
 		return nil, err
 	}
-	waypoint = cmp.Or(waypoint, replicas.ChooseDefaultWaypointName(f.waypointNames()))
-	r := &StatusReport{Namespace: namespace, Gateway: waypoint, OK: true}
+	here := f.chooseWaypoint(waypoint)
+	r := &StatusReport{Namespace: here.namespace, Gateway: here.name, OK: true}
 	if !r.checkGateway(f) {
 		return r, nil
 	}
-	w, err := readWaypointWorkload(ctx, k, waypointRef{namespace, waypoint})
-	if err != nil {
-		return nil, err
+	g, _ := f.gateway(here)
+	var proxies []*proxyStatus
+	if w, err := readWaypointWorkload(ctx, k, here); err != nil {
+		r.addNotChecked("replicas", "the waypoint's pods", err)
+	} else {
+		r.checkWaypointPods(g, w)
+		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
-	r.checkWaypointPods(f.findGateway(waypoint), w)
-	f.findWaypointUseInOtherNamespaces(ctx, k, waypoint)
-	services := r.checkTrafficUsesWaypoint(f)
-	proxies := readProxyStatuses(ctx, k, namespace, w.pods)
+	r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(f))
 	r.checkProxies(proxies)
 	r.checkGracePeriod(proxies)
-	r.checkPolicies(f, services)
-	r.checkEnvoyFilterVersions(f, proxies, func(version string) string {
-		var g envoyfilter.Gateway
-		_ = json.Unmarshal(f.findGateway(waypoint).raw, &g) // the API server has validated it
-		return g.PinCommand(k, version)
-	})
+	r.checkPolicies(f, proxies)
+	if g != nil {
+		f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, here.namespace) }
+		r.checkEnvoyFilterVersions(f, proxies, func(version string) string {
+			var gateway envoyfilter.Gateway
+			_ = json.Unmarshal(g.raw, &gateway) // the API server has validated it
+			return gateway.PinCommand(k, version)
+		})
+	}
 	return r, ctx.Err()
 }
 
-// checkGateway reports whether the Gateway exists and is a waypoint.
+// chooseWaypoint returns the waypoint that name, which may be empty, stands for.
+// That is a waypoint of another namespace if f uses one and has no match.
+func (f *NamespaceSnapshot) chooseWaypoint(name string) waypointRef {
+	names := f.waypointNames()
+	if f.unread[gatewayKind] != nil {
+		for i := range f.Pods {
+			if p := &f.Pods[i]; p.isGatewayService() && p.Metadata.Labels[gatewayNameLabel] != "" {
+				addOnce(&names, "%s", p.Metadata.Labels[gatewayNameLabel])
+			}
+		}
+	}
+	if !slices.Contains(names, name) && (name != "" || len(names) == 0) {
+		for _, o := range slices.Concat([]kubeObject{f.Namespace}, f.Services, f.serviceAndWorkloadEntries, f.Pods) {
+			if w := f.effectiveWaypointOfObject(&o); w.name != "" && w.namespace != f.namespaceName() &&
+				(name == "" || name == w.name) {
+				return w
+			}
+		}
+	}
+	return waypointRef{f.namespaceName(), cmp.Or(name, replicas.ChooseDefaultWaypointName(names))}
+}
+
+// scope returns the namespaces whose labels and policies the report covers.
+func (r *StatusReport) scope(f *NamespaceSnapshot) []*NamespaceSnapshot {
+	if r.Namespace != f.namespaceName() {
+		return []*NamespaceSnapshot{f}
+	}
+	// Leave out the namespaces that use only other waypoints of this one.
+	return slices.DeleteFunc(f.withUsers(), func(n *NamespaceSnapshot) bool {
+		return n != f && !slices.ContainsFunc(
+			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.serviceAndWorkloadEntries, n.Pods),
+			func(o kubeObject) bool {
+				w := n.effectiveWaypointOfObject(&o)
+				canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
+				_, missing := f.gateway(w)
+				return missing || w == r.waypoint() || canary == r.waypoint()
+			})
+	})
+}
+
+// checkGateway reports whether the Gateway may exist and be a waypoint.
 func (r *StatusReport) checkGateway(f *NamespaceSnapshot) bool {
-	switch g := f.findGateway(r.Gateway); {
+	switch g, missing := f.gateway(r.waypoint()); {
+	case g == nil && !missing:
+		r.addNotChecked("gateway", "Gateway "+r.waypoint().String(),
+			cmp.Or(f.in(r.Namespace).unread[gatewayKind], errors.New("it was not read")))
+		return true
 	case g == nil:
 		r.addCheck("gateway", Failed,
 			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace,
-				existingWaypointsHint(f.waypointNames())),
+				existingWaypointsHint(f.in(r.Namespace).waypointNames())),
 			"Check the name and the namespace (-n), or create the waypoint.")
 		return false
 	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):
@@ -121,7 +188,7 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 }
 
 // checkWaypointPods adds checks of the number, the state and the container
-// images of the waypoint's pods to the report.
+// images of the waypoint's pods to the report. The Gateway g may be nil.
 func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAndPods) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
@@ -158,7 +225,7 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAnd
 	for _, image := range slices.Compact(images) {
 		r.addPassedCheck("image", "running image: "+image)
 	}
-	if d != nil {
+	if d != nil && g != nil {
 		r.checkRequestedImage(g, w)
 	}
 }
@@ -186,29 +253,5 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointDeploymentA
 		}
 		r.addCheck("image", result, "the rollout of image "+image+" is not complete",
 			fmt.Sprintf("Follow it with: kubectl rollout status -n %s deployment/%s", r.Namespace, d.Metadata.Name))
-	}
-}
-
-// checkPolicies adds a check to the report that lists the policies and
-// extensions that target the waypoint or one of its Services.
-func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, services []string) {
-	for _, p := range slices.Concat(f.policies, f.extensionResources) {
-		for _, ref := range p.targetRefs() {
-			target := strings.ToLower(ref.Kind) + " " + ref.Name
-			switch {
-			case p.namespace() != r.Namespace:
-			case target != "gateway "+r.Gateway && (ref.Kind != "Service" || !slices.Contains(services, ref.Name)):
-			case p.Kind == "AuthorizationPolicy":
-				// istiod reports a status only for this kind.
-				claim := "policy " + p.Metadata.Name + " applies to " + target
-				if c := p.findCondition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
-					r.addCheck("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")
-					continue
-				}
-				r.checkCondition("policy", &p, "WaypointAccepted", claim, "Check the policy's targetRefs.")
-			default:
-				r.addPassedCheck("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
-			}
-		}
 	}
 }

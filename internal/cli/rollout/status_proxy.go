@@ -4,18 +4,19 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
@@ -31,6 +32,11 @@ type proxyStatus struct {
 	requestCount float64
 	drain        time.Duration // how long it keeps serving after SIGTERM
 
+	policies    *loadedPolicies // nil if policiesErr is set
+	policiesErr error
+	// failing lists the failures that continued while the replica was watched.
+	failing []diagnosis.FailureCount
+
 	labels      map[string]string // of the pod
 	gracePeriod *int              // of the pod, in seconds
 }
@@ -43,8 +49,6 @@ const adminTimeout = 5 * time.Second
 // time.
 func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
 	var proxies []*proxyStatus
-	var reads sync.WaitGroup
-	slots := make(chan struct{}, 8) // Each read runs a kubectl process.
 	for i := range pods {
 		if !pods[i].Running() || pods[i].Terminating() {
 			continue
@@ -54,13 +58,26 @@ func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string,
 			labels: pods[i].Metadata.Labels, gracePeriod: pods[i].Spec.GracePeriodSeconds,
 		}
 		proxies = append(proxies, p)
-		reads.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
-			p.err = replicas.ReadAdmin(ctx, k, namespace, p.pod, adminTimeout, p.readAdminEndpoints)
-		})
 	}
-	reads.Wait()
+	forEach(len(proxies), func(i int) {
+		p := proxies[i]
+		p.err = replicas.ReadAdmin(ctx, k, namespace, p.pod, adminTimeout, func(get func(string) ([]byte, error)) error {
+			if err := p.readAdminEndpoints(get); err != nil {
+				return err
+			}
+			p.policies, p.policiesErr = readLoadedPolicies(get)
+			if !slices.ContainsFunc(p.recentFailures(), func(f diagnosis.FailureCount) bool {
+				return slices.Contains(waypointCauses, f.Cause)
+			}) {
+				return nil
+			}
+			s, err := takeSample(ctx, get, failureWatchTime)
+			if err == nil {
+				p.failing = s.failed()
+			}
+			return err
+		})
+	})
 	return proxies
 }
 
@@ -118,13 +135,55 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 			p.certExpiry = c.Chain[0].Expires
 		}
 	}
+	var err error
+	p.requestCount, err = countRequests(get)
+	return err
+}
+
+// countRequests returns how many requests and TCP connections a replica has
+// handled.
+func countRequests(get func(path string) ([]byte, error)) (count float64, err error) {
 	metrics, err := get("stats/prometheus?filter=" + url.QueryEscape("istio_(requests|tcp_connections_opened)_total"))
 	for _, m := range requestCounterPattern.FindAllSubmatch(metrics, -1) {
 		if v, err := strconv.ParseFloat(string(m[1]), 64); err == nil {
-			p.requestCount += v
+			count += v
 		}
 	}
-	return err
+	return count, err
+}
+
+// failureWatchTime is how long a replica with recent failures is watched, to
+// tell a current fault from one that has been fixed.
+const failureWatchTime = 2 * time.Second
+
+func (p *proxyStatus) recentFailures() []diagnosis.FailureCount {
+	if p.topSnapshot == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.topSnapshot.FailureCounts), func(f diagnosis.FailureCount) bool {
+		return p.topSnapshot.TakenAt.Sub(f.LastFailureAt) > recentTime
+	})
+}
+
+// checkFailures reports each recent failure cause of each Service. It is only a
+// warning if it has stopped, or comes from a client or an application.
+func (r *StatusReport) checkFailures(proxies []*proxyStatus) {
+	reported := map[string]bool{}
+	add := func(p *proxyStatus, all []diagnosis.FailureCount, result CheckResult, verb string) {
+		for _, f := range all {
+			if key := f.Cause.String() + " " + f.Service; !reported[key] {
+				reported[key] = true
+				r.addCheck("failures", result, fmt.Sprintf("requests %s with %s: %s", verb, f.Cause, f.Reason),
+					cmp.Or(f.TroubleshootingHint, r.kubectlLogsHint(p)))
+			}
+		}
+	}
+	for _, p := range proxies {
+		add(p, p.failing, Failed, "are failing")
+	}
+	for _, p := range proxies {
+		add(p, p.recentFailures(), Warning, "failed in the last minute")
+	}
 }
 
 // checkProxies adds checks to the report that are based on the state that each
@@ -134,8 +193,7 @@ func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 	for _, p := range proxies {
 		switch {
 		case kubectl.IsForbidden(p.err):
-			r.addCheck("proxy", Failed, "cannot query the pods: "+p.err.Error(),
-				"Ask a cluster admin for this permission.")
+			r.addNotChecked("proxy", "the state of the replicas", p.err)
 			return
 		case p.err != nil && !p.ready: // It may not have opened the port yet.
 		case p.err != nil:
@@ -145,6 +203,7 @@ func (r *StatusReport) checkProxies(proxies []*proxyStatus) {
 			requests, reached = requests+p.requestCount, reached+1
 		}
 	}
+	r.checkFailures(proxies)
 	message := fmt.Sprintf("requests and TCP connections handled by the current pods: %.0f", requests)
 	if requests > 0 {
 		r.addPassedCheck("traffic", message)
@@ -167,8 +226,8 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 	}
 	switch {
 	case p.topSnapshot == nil:
-		r.addCheck("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
-			"Check it with: istioctl proxy-status")
+		r.addNotChecked("proxy", "the configuration errors and failures of "+pod,
+			errors.New("it runs Envoy "+p.version+", so use istioctl proxy-status"))
 	case p.topSnapshot.NotReadyReason != "":
 		r.addCheck("proxy", failure,
 			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.topSnapshot.NotReadyReason, r.kubectlLogsHint(p))
@@ -221,6 +280,8 @@ func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
 			name, text = "configuration", "a configuration update was rejected: "+text
 		case problems.ConfigPartlySupported:
 			name, result = "configuration", Warning
+		case problems.ExtensionSkipped, problems.FailingOpen:
+			name = "extension"
 		case problems.CertificateRejected:
 			// One client with a bad certificate can cause this.
 			result = Warning

@@ -44,7 +44,7 @@ func TestStatusDetectsTrafficBypassingWaypoint(t *testing.T) {
 		{"not labeled", `,"istio.io/use-waypoint":"waypoint"`, "", "binding=failed"},
 		{"binding rejected", `"status":"True"`, `"status":"False"`, "binding=failed"},
 		{"bound elsewhere", "shop/waypoint", "shop/waypoint-2", "binding=failed"},
-		{"waypoint for pods", `"labels":{}`, `"labels":{"istio.io/waypoint-for":"workload"}`, ""},
+		{"waypoint for pods", `"labels":{}`, `"labels":{"istio.io/waypoint-for":"workload"}`, "binding=warning"},
 		{
 			"client outside the mesh", "\n",
 			`{"kind":"Pod","metadata":{"name":"client"},"status":{"phase":"Running"}}` + "\n",

@@ -2,13 +2,19 @@ package rollout
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 const (
-	dataplaneModeLabel = "istio.io/dataplane-mode"
+	dataplaneModeLabel = mesh.LabelDataplaneMode
 	// redirectionAnnotation is the annotation that istio-cni adds to the pods
 	// that it enrolls in the ambient mesh.
 	redirectionAnnotation   = "ambient.istio.io/redirection"
@@ -16,67 +22,198 @@ const (
 	waypointBoundCondition  = "istio.io/WaypointBound"
 )
 
-// checkTrafficUsesWaypoint checks that traffic is directed to the waypoint, and
-// returns the names of the Services that use it.
-func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []string) {
-	here := waypointRef{r.Namespace, r.Gateway}
-	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")
-	before := len(r.Checks)
-	var services, pods []*kubeObject
-	for _, o := range slices.Concat(f.Services, f.serviceAndWorkloadEntries) {
+// checkTrafficUsesWaypoint checks every waypoint label in the report's scope,
+// and returns the pods behind the waypoint.
+func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (backends []*kubeObject) {
+	g, _ := f.gateway(r.waypoint())
+	used, labeled, unknown := false, false, false
+	for _, n := range r.scope(f) {
+		if err := joinUnread(n.unread); err != nil {
+			r.addNotChecked("binding", "some resources of namespace "+n.namespaceName(), err)
+			unknown = unknown || cmp.Or(n.unread["namespace"], n.unread[serviceKind]) != nil
+		}
+		pods, uses := r.checkLabels(f, n, g)
+		backends, used = append(backends, pods...), used || uses
+		labeled = labeled || n.namespaceWaypoint() == r.waypoint()
+	}
+	if g != nil && g.isShared() && f.usersErr != nil && r.Namespace == f.namespaceName() {
+		r.addNotChecked("binding", "other namespaces that use the waypoint", f.usersErr)
+		unknown = true
+	}
+	switch {
+	case used || unknown:
+	case labeled:
+		r.addCheck("binding", Warning, "a namespace is labeled to use the waypoint, but nothing in it does",
+			"Deploy a Service, or remove the "+useWaypointLabel+" labels that override the namespace's.")
+	default:
+		r.addCheck("binding", Failed, "no Service or pod uses the waypoint",
+			"Add the label "+useWaypointLabel+"="+r.Gateway+" to the namespace, a Service or a pod.")
+	}
+	return backends
+}
+
+// describe returns the kind and name of o, and its namespace if that is not the
+// waypoint's.
+func (r *StatusReport) describe(o *kubeObject) string {
+	if o.namespace() != r.Namespace && o.Kind != "Namespace" {
+		return describeObject(o) + " in namespace " + o.namespace()
+	}
+	return describeObject(o)
+}
+
+// checkLabels checks the labels in the namespace n. It returns the pods behind
+// the waypoint, and whether anything is meant to use it. The waypoint's Gateway
+// g is nil if it could not be read.
+func (r *StatusReport) checkLabels(f, n *NamespaceSnapshot, g *kubeObject) (backends []*kubeObject, used bool) {
+	here := r.waypoint()
+	r.checkLabelTargets(f, n)
+	takesPods := g != nil && g.takes("workload")
+	var services []*kubeObject
+	for _, o := range slices.Concat(n.Services, n.serviceAndWorkloadEntries) {
 		_, labeled := waypointFromLabels(&o, useWaypointLabel, waypointNamespaceLabel)
+		w := n.effectiveWaypointOfObject(&o)
 		switch {
 		case o.Kind == "WorkloadEntry":
-			if f.effectiveWaypointOfObject(&o) == here && (handles == "workload" || handles == "all") {
-				r.addPassedCheck("binding", describeObject(&o)+" uses the waypoint")
+			if w == here && takesPods {
+				r.addPassedCheck("binding", r.describe(&o)+" uses the waypoint")
+				used = true
 			}
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
-		case !labeled && handles == "workload":
-			// The namespace's label is meant for its pods.
-		case r.checkWaypointBinding(f, &o, f.effectiveWaypointOfObject(&o)) && o.Kind == "Service":
-			services, names = append(services, &o), append(names, o.Metadata.Name)
-		}
-	}
-	for i := range f.waypointUsersInOtherNamespaces {
-		o := &f.waypointUsersInOtherNamespaces[i]
-		if primaryWaypoint, _ := waypointFromLabels(o, useWaypointLabel,
-			waypointNamespaceLabel); o.Kind != "Namespace" {
-			r.checkWaypointBinding(f, o, primaryWaypoint)
-		} else if primaryWaypoint == here {
-			r.addPassedCheck("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
+		case w == here && o.Spec.ClusterIP == "None" && o.Spec.Selector != nil:
+			if !takesPods {
+				r.addBypass(f, n, &o, "is headless", "Label the waypoint "+waypointForLabel+
+					"=all, or give the Service a cluster IP.")
+			}
+		case w == here && !labeled && g != nil && !g.takes("service"):
+			r.addBypass(f, n, &o, "needs a waypoint for Services", "Label the waypoint "+waypointForLabel+
+				"=all, or the Service "+useWaypointLabel+"=none.")
+		case r.checkWaypointBinding(f, &o, w):
+			services, used = append(services, &o), true
 		}
 	}
 	var clients []*kubeObject
+	var ignored []string
 	direct := 0
-	for i := range f.Pods {
-		p := &f.Pods[i]
+	for i := range n.Pods {
+		p := &n.Pods[i]
 		if p.Metadata.Labels[gatewayNameLabel] != "" || p.Status.Phase != "Running" ||
 			p.Metadata.DeletionTimestamp != "" {
 			continue
 		}
+		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
+		accepted := takesPods && g.allows(&n.Namespace)
+		if g != nil && !accepted && (own == here || takesPods && n.effectiveWaypointOfObject(p) == here) {
+			ignored = append(ignored, p.Metadata.Name)
+		}
 		switch {
-		case f.effectiveWaypointOfObject(p) == here && (handles == "workload" || handles == "all"):
-			pods, direct = append(pods, p), direct+1
+		case n.effectiveWaypointOfObject(p) == here && accepted:
+			backends, direct = append(backends, p), direct+1
 		case slices.ContainsFunc(services, func(s *kubeObject) bool { return s.selectsPod(p) }):
-			pods = append(pods, p)
+			backends = append(backends, p)
 		default:
 			clients = append(clients, p)
 		}
 	}
-	label := useWaypointLabel + "=" + r.Gateway
-	switch {
-	case direct > 0:
-		r.addPassedCheck("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
-	case len(r.Checks) > before:
-	case f.namespaceWaypoint() == here:
-		r.addCheck("binding", Warning, "the namespace is labeled to use the waypoint, but nothing in it does",
-			"Deploy a Service, or remove the "+useWaypointLabel+" labels that override the namespace's.")
-	default:
-		r.addCheck("binding", Failed, "no Service or pod uses the waypoint",
-			"Add the label "+label+" to the namespace, a Service or a pod.")
+	if len(ignored) > 0 {
+		r.addCheck("binding", Failed, "the waypoint does not accept pods that are labeled to use it: "+
+			abbreviateNames(ignored), "Check the Gateway's "+waypointForLabel+" label and allowedRoutes.")
 	}
-	r.checkAmbientEnrollment(f, pods, clients)
-	return names
+	if direct > 0 {
+		r.addPassedCheck("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
+	}
+	if n.unread["namespace"] == nil {
+		r.checkAmbientEnrollment(n, backends, clients)
+	}
+	return backends, used || direct > 0
+}
+
+// addBypass reports that requests to the Service s of namespace n bypass the
+// waypoint in spite of its label. That is a failure if it evades a policy of
+// the waypoint and no other Service leads to the same pods through it.
+func (r *StatusReport) addBypass(f, n *NamespaceSnapshot, s *kubeObject, reason, hint string) {
+	result := Warning
+	guarded := slices.ContainsFunc(f.in(r.Namespace).policies, func(p kubeObject) bool {
+		return p.targetsGateway(r.Gateway) && !p.isDryRun()
+	})
+	companion := s.Spec.ClusterIP == "None" && slices.ContainsFunc(n.Services, func(o kubeObject) bool {
+		return o.Spec.ClusterIP != "None" && reflect.DeepEqual(o.Spec.Selector, s.Spec.Selector)
+	})
+	if guarded && !companion {
+		result = Failed
+	}
+	r.addCheck("binding", result, r.describe(s)+" "+reason+", so its requests bypass the waypoint", hint)
+}
+
+// checkLabelTargets reports the labels in the namespace n that name something
+// other than a waypoint. Istio then sends the traffic straight to the pods.
+func (r *StatusReport) checkLabelTargets(f, n *NamespaceSnapshot) {
+	reported := map[string]bool{}
+	for _, o := range slices.Concat([]kubeObject{n.Namespace}, n.Services, n.serviceAndWorkloadEntries, n.Pods) {
+		for _, label := range [][2]string{
+			{useWaypointLabel, waypointNamespaceLabel}, {canaryLabel, canaryNamespaceLabel},
+		} {
+			w, _ := waypointFromLabels(&o, label[0], label[1])
+			g, missing := f.gateway(w)
+			problem := "does not exist"
+			switch c := o.findCondition(waypointBoundCondition); {
+			case w.name == "" || w == r.waypoint() || o.isFinished() || o.Metadata.DeletionTimestamp != "":
+				continue
+			case g != nil && g.Spec.GatewayClassName != waypointClass &&
+				!slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):
+				problem = "is not a waypoint"
+			case missing:
+			case g == nil && c != nil && c.Status == "False":
+				problem = "istiod cannot bind (" + c.Message + ")"
+			default:
+				continue
+			}
+			result := Failed
+			if label[0] == canaryLabel {
+				result = Warning // the primary waypoint keeps the traffic
+			}
+			if key := o.Kind + w.String(); o.Kind != "Pod" || !reported[key] {
+				reported[key] = true
+				r.addCheck("binding", result, fmt.Sprintf("%s is labeled to use waypoint %s, which %s", r.describe(&o),
+					w, problem), "Correct or remove the label "+label[0]+", or create the waypoint.")
+			}
+		}
+	}
+}
+
+// checkZtunnel checks that ztunnel is ready on the nodes of the given pods.
+func (r *StatusReport) checkZtunnel(ctx context.Context, k kubectl.Command, pods []*kubeObject) {
+	if len(pods) == 0 {
+		return
+	}
+	// istio-cni shows that Istio's charts are in use, even if ztunnel is gone.
+	const nameLabel = "app.kubernetes.io/name"
+	var found objectList
+	err := k.Get(ctx, &found, "daemonsets,pods", "-A", "-l", nameLabel+" in (ztunnel,istio-cni)")
+	if err == nil && len(found.Items) == 0 {
+		err = errors.New("nothing has the label " + nameLabel + "=ztunnel")
+	}
+	if err != nil {
+		r.addNotChecked("ztunnel", "ztunnel", err)
+		return
+	}
+	ready := map[string]bool{}
+	for _, o := range found.Items {
+		if c := o.findCondition("Ready"); c != nil && c.Status == "True" && o.Metadata.Labels[nameLabel] == "ztunnel" {
+			ready[o.Spec.NodeName] = true
+		}
+	}
+	var without []string
+	for _, p := range pods {
+		if !ready[p.Spec.NodeName] {
+			addOnce(&without, "%s", p.Spec.NodeName)
+		}
+	}
+	if len(without) > 0 {
+		r.addCheck("ztunnel", Failed, "pods behind the waypoint are on nodes without a ready ztunnel: "+
+			abbreviateNames(without), "Check it with: kubectl get daemonsets,pods -A -l "+nameLabel+"=ztunnel")
+		return
+	}
+	r.addPassedCheck("ztunnel", "ztunnel is ready on the nodes of the pods behind the waypoint")
 }
 
 // checkWaypointBinding adds a check to the status report r: whether istiod has
@@ -86,10 +223,7 @@ func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (names []s
 // as either its primary or its canary. The argument primaryWaypoint is the
 // primary waypoint of o.
 func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject, primaryWaypoint waypointRef) bool {
-	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
-	if o.namespace() != r.Namespace {
-		name += " in namespace " + o.namespace()
-	}
+	here, name := r.waypoint(), r.describe(o)
 	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +
 		" label and allowedRoutes."
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
@@ -109,7 +243,7 @@ func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject,
 			r.addCheck("binding", Failed, claim+": no (istiod "+f.istio.Version+" ignores the canary label)", needs)
 			return true
 		case f.istio.VersionErr != nil && c != nil && c.Status == "True":
-			r.addCheck("binding", Warning, claim+": not checked ("+oneLine(f.istio.VersionErr)+")", needs)
+			r.addNotChecked("binding", "whether "+claim, f.istio.VersionErr)
 			return true
 		}
 	}
@@ -125,8 +259,8 @@ func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject,
 // checks the labels as well as the annotation, because the annotation is not
 // removed if istio-cni is not running.
 func (f *NamespaceSnapshot) isInAmbientMesh(p *kubeObject) bool {
-	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
-	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
+	return mesh.IsAmbient(p.Metadata.Labels, f.Namespace.Metadata.Labels) &&
+		p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
 
 // checkAmbientEnrollment checks that the pods behind the waypoint, and the
@@ -135,7 +269,7 @@ func (f *NamespaceSnapshot) isInAmbientMesh(p *kubeObject) bool {
 func (r *StatusReport) checkAmbientEnrollment(f *NamespaceSnapshot, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
-		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " +
+		hint = "Enroll the namespace: kubectl label namespace " + f.namespaceName() + " --overwrite " +
 			dataplaneModeLabel + "=ambient"
 	}
 	var outside, bypassing []string

@@ -18,6 +18,10 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 ) (steps, after []KubectlStep, err error) {
 	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
+	rest := f.fallbackWaypoint(s, newWaypoint) // the waypoint for the remaining traffic
+	if shared && own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0" {
+		canary = newWaypoint // left by an interrupted rollback, and removed like our own
+	}
 	if shared && canary != newWaypoint && percent > 0 {
 		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
 			"0%% --name %s\"", describeObject(s), canary, canary.name)
@@ -26,7 +30,6 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 	if shared && canary == newWaypoint {
 		labels[canaryLabel] = nil
 	}
-	rest := f.fallbackWaypoint(s, newWaypoint) // the waypoint for the remaining traffic
 	switch {
 	case percent == 100:
 		if own != newWaypoint {
@@ -43,7 +46,7 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 		// Set the weight before the label, so that no other percentage is ever
 		// in effect.
 		steps = append(steps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
-		if labels[canaryLabel] = newWaypoint.name; canary == newWaypoint {
+		if labels[canaryLabel] = newWaypoint.name; s.Metadata.Labels[canaryLabel] == newWaypoint.name {
 			delete(labels, canaryLabel)
 		}
 		if _, exists := s.Metadata.Labels[canaryNamespaceLabel]; exists {

@@ -119,7 +119,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		plan := map[string]func(*NamespaceSnapshot, DedicatedWaypointOptions) ([]KubectlStep, []string, error){
 			"apply": Apply, "canary": PlanCanaryTrafficShift,
 			"delete": func(f *NamespaceSnapshot, _ DedicatedWaypointOptions) ([]KubectlStep, []string, error) {
-				return f.planDelete("cart-waypoint")
+				return DeleteSteps(f, "cart-waypoint")
 			},
 		}[c.command]
 		steps, _, err := plan(f, DedicatedWaypointOptions{

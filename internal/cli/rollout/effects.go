@@ -1,0 +1,376 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// Effects describes how a plan changes which requests are allowed. Scripts rely
+// on its JSON keys.
+type Effects struct {
+	// Unsafe lists the changes that must stop the plan, including those that
+	// could not be ruled out.
+	Unsafe []string `json:"unsafe,omitempty"`
+	// Fixes lists commands or advice that avoid the unsafe changes.
+	Fixes []string `json:"fixes,omitempty"`
+	// Intended lists the changes that are the purpose of the plan, such as a
+	// first waypoint that starts to enforce its policies.
+	Intended []string `json:"intended,omitempty"`
+	// NotChecked lists what the comparison had to leave out.
+	NotChecked []string `json:"notChecked,omitempty"`
+}
+
+func addOnce(list *[]string, format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(*list, text) {
+		*list = append(*list, text)
+	}
+}
+
+// A comparison collects the [Effects] of a plan.
+type comparison struct {
+	Effects
+	cluster        *NamespaceSnapshot
+	kubectl        kubectl.Command
+	waypoint       waypointRef              // that the command acts on
+	models         map[string]*manifest.Set // by view
+	done           map[[2]*manifest.Set]bool
+	changesGateway bool                          // the plan deletes the waypoint or changes its traffic type
+	reports        map[string]*policydiff.Report // by fingerprint
+}
+
+// Effects compares the decisions of today with those at each point at which the
+// steps wait, and at their end. The steps act on the named waypoint.
+func (f *NamespaceSnapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
+	c := &comparison{
+		cluster: f, kubectl: k, waypoint: waypointRef{f.namespaceName(), waypoint},
+		models: map[string]*manifest.Set{}, done: map[[2]*manifest.Set]bool{}, reports: map[string]*policydiff.Report{},
+	}
+	before, after := f.objects(), f.objects()
+	for i := range steps {
+		after.apply(&steps[i])
+		if steps[i].equivalentMergePatch == nil || i+1 < len(steps) && steps[i+1].equivalentMergePatch != nil {
+			continue
+		}
+		if err := c.compareStates(before, after); err != nil {
+			addOnce(&c.Unsafe, "the effect on requests is unknown: %s", oneLine(err))
+			break
+		}
+	}
+	key := objectKey("Gateway", f.namespaceName(), waypoint)
+	traffic := func(s objectSet) string {
+		return cmp.Or(stringAt(s[key], "metadata", "labels", waypointForLabel), "service")
+	}
+	c.changesGateway = after[key] == nil || traffic(before) != traffic(after)
+	if len(c.done) > 0 {
+		c.addUnread()
+	}
+	return c.Effects
+}
+
+// addUnread reports the input that the comparison lacked.
+func (c *comparison) addUnread() {
+	f := c.cluster
+	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+		if err := joinUnread(n.unread); err != nil && n == f {
+			addOnce(&c.Unsafe, "the effect on requests is unknown: %s", oneLine(err))
+		} else if err != nil {
+			addOnce(&c.NotChecked, "namespace %s: %s", n.namespaceName(), oneLine(err))
+		}
+	}
+	if g := f.findGateway(c.waypoint.name); g != nil && g.isShared() && f.usersErr != nil && c.changesGateway {
+		addOnce(&c.Unsafe, "other namespaces may use waypoint %s, and cannot be searched: %s", c.waypoint,
+			oneLine(f.usersErr))
+	}
+	if f.meshWideErr != nil {
+		addOnce(&c.NotChecked, "mesh-wide policies: %s", oneLine(f.meshWideErr))
+	}
+}
+
+// compareStates compares each waypoint of each Service in the two states.
+func (c *comparison) compareStates(before, after objectSet) error {
+	var models [2][2]*manifest.Set // by state, and then without and with the waypoint
+	for i, state := range []objectSet{before, after} {
+		for j, prefer := range []bool{false, true} {
+			view := c.cluster.view(state, c.waypoint, prefer)
+			if c.models[string(view)] == nil {
+				set, err := c.cluster.parseView(view)
+				if err != nil {
+					return err
+				}
+				c.models[string(view)] = set
+			}
+			models[i][j] = c.models[string(view)]
+		}
+	}
+	for j := range 2 {
+		pair := [2]*manifest.Set{models[0][j], models[1][j]}
+		if pair[0] == pair[1] || c.done[pair] {
+			continue
+		}
+		c.done[pair] = true
+		if err := c.compareModels(pair[0], pair[1], policydiff.Destinations(pair[0])); err != nil {
+			return err
+		}
+	}
+	// A new weight changes neither view, but moves requests from one to the other.
+	for _, d := range policydiff.Destinations(models[0][0]) {
+		key := objectKey(d.Kind, d.Namespace, d.Name)
+		was, from := c.cluster.canaryOf(before[key])
+		is, to := c.cluster.canaryOf(after[key])
+		if was != c.waypoint || is != c.waypoint || from == to {
+			continue
+		}
+		pair := [2]*manifest.Set{models[0][0], models[1][1]}
+		if to < from {
+			pair = [2]*manifest.Set{models[0][1], models[1][0]}
+		}
+		if err := c.compareModels(pair[0], pair[1], []istio.Object{d}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *comparison) compareModels(before, after *manifest.Set, destinations []istio.Object) error {
+	paths, err := manifest.ParsePathNormalization(before.PathNormalization())
+	if err != nil {
+		return err
+	}
+	clients := policydiff.GroupClients(before, after, istio.ModeUnknown)
+	for _, d := range destinations {
+		if isWaypoint(before, d) {
+			continue
+		}
+		reported := len(c.Unsafe) + len(c.Intended)
+		for _, traffic := range policydiff.TrafficTo(d, before, after) {
+			if traffic.Undeclared && len(c.Unsafe)+len(c.Intended) > reported {
+				continue // it would repeat the changes for HTTP
+			}
+			traffic.Clients = clients
+			options := pathOptions(before, d, traffic.TCP)
+			was := policydiff.PolicyRevision{Manifests: before, PathOptions: paths, Options: options}
+			is := policydiff.PolicyRevision{Manifests: after, PathOptions: paths, Options: options}
+			if err := c.compare(d, was, is, traffic.Options); err != nil {
+				return fmt.Errorf("%s: %w", d, err)
+			}
+		}
+	}
+	return nil
+}
+
+// isWaypoint reports whether d is the Service or the pods of a waypoint.
+func isWaypoint(set *manifest.Set, d istio.Object) bool {
+	g := set.GatewayByName(d.Namespace, d.Name)
+	return g != nil && g.IsWaypoint() && d.Kind != "ServiceEntry"
+}
+
+// compare adds the changes for one protocol of the destination d.
+func (c *comparison) compare(d istio.Object, was, is policydiff.PolicyRevision, o policydiff.Options) error {
+	// The steps change only the targets of policies, which the key covers.
+	key, same, err := policydiff.DestinationPolicyFingerprint(was, is, o, func(string) bool { return false })
+	if err != nil {
+		return err
+	}
+	if err := c.comparePaths(d, was, is); err != nil || same {
+		return err
+	}
+	if c.reports[key] == nil {
+		if c.reports[key], err = policydiff.Compare(was, is, o); err != nil {
+			return err
+		}
+	}
+	report := c.reports[key]
+	if report.Coverage.SearchLimitReached {
+		addOnce(&c.NotChecked, "some requests to %s, because its policies have too many combinations", d)
+	}
+	for i := range report.Changes {
+		if err := c.classify(d, &report.Changes[i], report, was, is); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// comparePaths reports the changes on the way to d whose effect is not
+// predicted: extensions that stop or start to apply, and unreadable policies.
+func (c *comparison) comparePaths(d istio.Object, was, is policydiff.PolicyRevision) error {
+	var waypoints [2]waypointRef
+	var extensions [2][]istio.Object
+	for i, side := range []policydiff.PolicyRevision{was, is} {
+		paths, err := proxypath.FindPossiblePaths(side.Manifests, side.Options)
+		if err != nil {
+			return err
+		}
+		waypoints[i] = waypointOn(paths)
+		for _, path := range paths.Paths {
+			for _, u := range path.Unknowns {
+				if u.Scope == manifest.BeforePolicies || u.Scope == manifest.AfterPolicies {
+					extensions[i] = append(extensions[i], u.Object)
+				}
+			}
+		}
+	}
+	for _, e := range extensions[0] {
+		if !slices.Contains(extensions[1], e) {
+			addOnce(&c.Unsafe, "this change would stop applying %s, which may deny requests, to %s", e, d)
+		}
+	}
+	for _, e := range extensions[1] {
+		if !slices.Contains(extensions[0], e) {
+			addOnce(&c.Intended, "%s will apply to %s", e, d)
+		}
+	}
+	if waypoints[0] == waypoints[1] {
+		return nil
+	}
+	for _, name := range []string{d.Namespace, waypoints[0].namespace, waypoints[1].namespace} {
+		if n := c.cluster.in(name); n != nil && len(n.unread) > 0 && n != c.cluster {
+			addOnce(&c.Unsafe, "the effect of namespace %s is unknown: %s", name, oneLine(joinUnread(n.unread)))
+		}
+	}
+	if err := c.cluster.meshWideErr; err != nil && waypoints[1] == (waypointRef{}) {
+		addOnce(&c.Unsafe, "%s would have no waypoint to enforce mesh-wide policies, which are unknown: %s", d,
+			oneLine(err))
+	}
+	return nil
+}
+
+// An outcome says which proxies decide a request.
+type outcome struct {
+	waypoint waypointRef
+	// deniedIdentity is the waypoint's identity, if the waypoint allows the
+	// request and the pods then deny the waypoint.
+	deniedIdentity string
+}
+
+func evaluate(side policydiff.PolicyRevision, q *query.Query) (outcome, error) {
+	e := proxypath.Evaluator{Manifests: side.Manifests, URLPathNormalization: side.PathOptions}
+	results, err := e.Evaluate(side.Options, q)
+	if err != nil {
+		return outcome{}, err
+	}
+	out := outcome{waypoint: waypointOn(results.PossibleProxyChains)}
+	for _, path := range results.ProxyResultsForEachPath {
+		if r := proxypath.ResultOfDecidingProxy(path); r != nil && r.Decision() == proxypath.Deny {
+			out.deniedIdentity = cmp.Or(out.deniedIdentity, r.PrecedingWaypointIdentity)
+		}
+	}
+	return out, nil
+}
+
+// classify adds a change to the unsafe or the intended ones.
+func (c *comparison) classify(
+	d istio.Object, change *policydiff.DecisionChange, report *policydiff.Report, was, is policydiff.PolicyRevision,
+) error {
+	from, err := evaluate(was, &change.ExampleRequest)
+	if err != nil {
+		return err
+	}
+	to, err := evaluate(is, &change.ExampleRequest)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("%s: %s -> %s (%s -> %s), for example %v", d, change.Before.Decision, change.After.Decision,
+		change.Before.DecidedBy, change.After.DecidedBy, &change.ExampleRequest)
+	var none waypointRef
+	isFirstWaypoint := from.waypoint == none && to.waypoint != none && to.deniedIdentity == ""
+	endsOutage := from.waypoint == c.waypoint && from.deniedIdentity != "" && to.waypoint != none
+	if widens := change.ChangeInPermissiveness() > 0; isFirstWaypoint && !widens || endsOutage && widens {
+		addOnce(&c.Intended, "%s", text)
+		return nil
+	}
+	addOnce(&c.Unsafe, "%s", text)
+	for _, e := range report.PolicyEdits {
+		if e.ChangeType == "removed" {
+			addOnce(&c.Unsafe, "this change would stop enforcing AuthorizationPolicy %s/%s for %s", e.Namespace, e.Name, d)
+		}
+	}
+	c.addFix(d, from, to, is.Manifests)
+	return nil
+}
+
+func (c *comparison) addFix(d istio.Object, from, to outcome, after *manifest.Set) {
+	var none waypointRef
+	switch {
+	case to.waypoint == none:
+		addOnce(&c.Fixes, "move %s to another waypoint first, or delete the policies that need one", d)
+	case to.deniedIdentity == "" && from.waypoint == none:
+		addOnce(&c.Fixes, "behind a waypoint, the pods see its identity instead of the client's: copy the rules about "+
+			"clients to a policy whose targetRefs name %s", d)
+	case to.deniedIdentity == "" && from.deniedIdentity == "":
+		addOnce(&c.Fixes, "give waypoints %s and %s the same policies", from.waypoint, to.waypoint)
+	default:
+		identity := identityOf(after, to.waypoint)
+		var patches []KubectlStep
+		if n := c.cluster.in(d.Namespace); n != nil && from.waypoint != none {
+			patches = n.mirrorIdentity(identityOf(after, from.waypoint), identity)
+		}
+		for i := range patches {
+			addOnce(&c.Fixes, "%s", patches[i].ShellCommand(c.kubectl))
+		}
+		if len(patches) == 0 {
+			addOnce(&c.Fixes, "make the policies that select the pods of %s admit the principal %s for the same "+
+				"requests as today", d, identity)
+		}
+	}
+}
+
+// identityOf returns the principal of the waypoint w.
+func identityOf(set *manifest.Set, w waypointRef) string {
+	account := w.name
+	if g := set.GatewayByName(w.namespace, w.name); g != nil {
+		account = cmp.Or(g.ServiceAccount, account)
+	}
+	return set.ServiceAccountPrincipal(w.namespace, account)
+}
+
+// mirrorIdentity returns the steps that add the principal to beside every
+// mention of the principal from in the policies for pods. They are printed
+// rather than run, because they grant access.
+func (f *NamespaceSnapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
+	_, from, _ = strings.Cut(from, "/ns/") // a policy may use an alias of the trust domain
+	_, to, _ = strings.Cut(to, "/ns/")
+	account := func(identity string) string { return strings.Replace(identity, "/sa/", "/", 1) }
+	changed := false
+	var mirror func(v any) any
+	mirror = func(v any) any {
+		switch v := v.(type) {
+		case jsonObject:
+			for key, value := range v {
+				v[key] = mirror(value)
+			}
+		case []any:
+			for _, item := range v {
+				text, _ := mirror(item).(string)
+				added := ""
+				if domain, ok := strings.CutSuffix(text, "/ns/"+from); ok {
+					added = domain + "/ns/" + to
+				} else if text == account(from) {
+					added = account(to)
+				}
+				if added != "" && !slices.Contains(v, any(added)) {
+					v, changed = append(v, added), true
+				}
+			}
+			return v
+		}
+		return v
+	}
+	for i := range f.policies {
+		p := &f.policies[i]
+		changed = false
+		if rules := mirror(lookupPath(p.decode(), "spec", "rules")); changed && len(p.targetRefs()) == 0 {
+			steps = append(steps, patchStep(p, jsonObject{"spec": jsonObject{"rules": rules}}))
+		}
+	}
+	return steps
+}

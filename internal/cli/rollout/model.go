@@ -1,0 +1,228 @@
+package rollout
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// This file converts a snapshot, before or after some steps, into the model
+// that "waypoint authz" uses.
+
+// An objectSet holds decoded Kubernetes objects by their [objectKey].
+type objectSet map[string]jsonObject
+
+func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
+
+// objects returns everything that was read, from all namespaces.
+func (f *NamespaceSnapshot) objects() objectSet {
+	all := slices.Clone(f.meshWide)
+	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+		all = slices.Concat(all, n.Pods, n.Services, n.serviceAndWorkloadEntries, n.gateways, n.policies,
+			n.extensionResources, n.routing)
+		// The model takes a Namespace to mean that it has all of its Gateways.
+		if n.unread[gatewayKind] == nil {
+			all = append(all, n.Namespace)
+		}
+	}
+	s := objectSet{}
+	for i := range all {
+		var decoded jsonObject
+		if o := &all[i]; json.Unmarshal(o.raw, &decoded) == nil && !o.isFinished() {
+			s[objectKey(o.Kind, o.Metadata.Namespace, o.Metadata.Name)] = decoded
+		}
+	}
+	return s
+}
+
+// apply changes s as step would change the cluster.
+func (s objectSet) apply(step *KubectlStep) {
+	if step.equivalentMergePatch == nil {
+		return
+	}
+	for _, c := range append(slices.Clip(step.podPatches), *step.equivalentMergePatch) {
+		switch key := objectKey(c.kind, c.namespace, c.name); {
+		case c.mergePatch == nil:
+			delete(s, key)
+		case s[key] != nil || c.mergePatch["kind"] != nil: // s does not hold the owners of pods
+			s[key] = mergePatch(s[key], c.mergePatch)
+		}
+	}
+}
+
+// mergePatch returns the result of applying a JSON merge patch (RFC 7396) to an
+// object. It does not modify the original object.
+func mergePatch(to, patch jsonObject) jsonObject {
+	out := maps.Clone(to)
+	if out == nil {
+		out = jsonObject{}
+	}
+	for name, value := range patch {
+		inner, isObject := value.(jsonObject)
+		switch {
+		case value == nil:
+			delete(out, name)
+		case isObject:
+			old, _ := out[name].(jsonObject)
+			out[name] = mergePatch(old, inner)
+		default:
+			out[name] = value
+		}
+	}
+	return out
+}
+
+func stringAt(v any, path ...string) string {
+	text, _ := lookupPath(v, path...).(string)
+	return text
+}
+
+// canaryOf returns the canary waypoint of the Service or Namespace o, and the
+// percentage of connections that it gets.
+func (f *NamespaceSnapshot) canaryOf(o jsonObject) (canary waypointRef, percent int) {
+	name := stringAt(o, "metadata", "labels", canaryLabel)
+	if name == "" || name == "none" || f.istio.OlderThan(firstCanaryRelease) {
+		return waypointRef{}, 0
+	}
+	// Istio ignores an invalid weight, too.
+	percent, _ = strconv.Atoi(stringAt(o, "metadata", "annotations", canaryWeightAnnotation))
+	return waypointRef{
+		cmp.Or(stringAt(o, "metadata", "labels", canaryNamespaceLabel), stringAt(o, "metadata", "namespace"),
+			stringAt(o, "metadata", "name")), name,
+	}, percent
+}
+
+// view returns s as input for the model, which gives each Service one waypoint.
+// A Service that splits its traffic gets w if prefer is true, and its other
+// waypoint if not.
+func (f *NamespaceSnapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
+	accounts := map[string]string{} // of the Gateways' pods
+	for _, o := range s {
+		if gateway := stringAt(o, "metadata", "labels", gatewayNameLabel); o["kind"] == "Pod" && gateway != "" {
+			accounts[objectKey("Gateway", stringAt(o, "metadata", "namespace"), gateway)] =
+				stringAt(o, "spec", "serviceAccountName")
+		}
+	}
+	items := []jsonObject{f.meshConfigMap(s)}
+	for _, key := range slices.Sorted(maps.Keys(s)) {
+		o := s[key]
+		labels := jsonObject{canaryLabel: nil, canaryNamespaceLabel: nil}
+		annotations := jsonObject{
+			canaryWeightAnnotation: nil, previousWaypointAnnotation: nil,
+			"kubectl.kubernetes.io/last-applied-configuration": nil,
+		}
+		canary, percent := f.canaryOf(o)
+		isPrimary := stringAt(o, "metadata", "labels", useWaypointLabel) == w.name
+		if percent >= 100 || percent > 0 && prefer != isPrimary {
+			labels[useWaypointLabel], labels[waypointNamespaceLabel] = canary.name, canary.namespace
+		}
+		if accounts[key] != "" {
+			annotations["gateway.istio.io/service-account"] = accounts[key]
+		}
+		o = mergePatch(o, jsonObject{
+			"status": nil, "metadata": jsonObject{"labels": labels, "annotations": annotations, "managedFields": nil},
+		})
+		// The model rejects unknown fields, which a newer Kubernetes may add.
+		switch o["kind"] {
+		case "Pod":
+			o["spec"] = pick(o["spec"], "serviceAccountName", "hostNetwork", "containers", "initContainers")
+		case "Service":
+			o["spec"] = pick(o["spec"], "selector", "ports", "clusterIP", "type", "externalName")
+		}
+		items = append(items, o)
+	}
+	text, _ := json.Marshal(jsonObject{"apiVersion": "v1", "kind": "List", "items": items}) // decoded JSON encodes
+	return text
+}
+
+// pick returns the given fields of the object v. Containers keep only their
+// names and ports.
+func pick(v any, fields ...string) jsonObject {
+	out := jsonObject{}
+	for _, field := range fields {
+		value := lookupPath(v, field)
+		if containers, ok := value.([]any); ok && (field == "containers" || field == "initContainers") {
+			var short []any
+			for _, c := range containers {
+				short = append(short, pick(c, "name", "ports"))
+			}
+			value = short
+		}
+		if value != nil {
+			out[field] = value
+		}
+	}
+	return out
+}
+
+// meshConfigMap returns a ConfigMap with the mesh settings that affect
+// decisions. If they could not be read, it assumes that the providers of the
+// CUSTOM policies in s exist.
+func (f *NamespaceSnapshot) meshConfigMap(s objectSet) jsonObject {
+	var configMap, config jsonObject
+	_ = json.Unmarshal(f.istio.MeshConfigMap, &configMap) // Discover has parsed both
+	_ = yaml.Unmarshal([]byte(stringAt(configMap, "data", "mesh")), &config)
+	config = pick(config, "trustDomainAliases", "extensionProviders", "pathNormalization")
+	config["rootNamespace"], config["trustDomain"] = f.istio.RootNamespace, f.istio.TrustDomain
+	if configMap == nil {
+		names := map[string]bool{}
+		for _, o := range s {
+			names[stringAt(o, "spec", "provider", "name")] = true
+		}
+		delete(names, "")
+		providers := []jsonObject{}
+		for _, name := range slices.Sorted(maps.Keys(names)) {
+			providers = append(providers,
+				jsonObject{"name": name, "envoyExtAuthzGrpc": jsonObject{"service": "unknown.invalid", "port": 9000}})
+		}
+		config["extensionProviders"] = providers
+	}
+	text, _ := json.Marshal(config) // decoded JSON encodes
+	return jsonObject{
+		"apiVersion": "v1", "kind": "ConfigMap", "metadata": jsonObject{"name": "istio", "namespace": f.namespaceName()},
+		"data": jsonObject{"mesh": string(text)},
+	}
+}
+
+// parseView returns the model of the result of [NamespaceSnapshot.view].
+func (f *NamespaceSnapshot) parseView(view []byte) (*manifest.Set, error) {
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "cluster.json", Data: view}}, manifest.Options{})
+	if err != nil {
+		return nil, fmt.Errorf("cannot evaluate the policies: %w", err)
+	}
+	set.Mesh.Partial, set.HasAllAuthentications = false, true
+	set.Mesh.Version, _ = istio.ParseVersion(f.istio.Version) // the newest if it is unknown
+	return set, nil
+}
+
+// pathOptions returns the options that select the requests to destination.
+func pathOptions(set *manifest.Set, destination istio.Object, tcp bool) proxypath.ClientAndDestinationOptions {
+	return proxypath.ClientAndDestinationOptions{
+		TargetOptions: manifest.TargetOptions{
+			TargetName: manifest.ObjectName(destination), TCP: tcp, Version: set.Mesh.Version,
+		},
+		SkipTargetNameCheck: true,
+	}
+}
+
+// waypointOn returns the waypoint on the paths of a request, or the zero value
+// if there is none.
+func waypointOn(paths *proxypath.PossibleProxyChains) waypointRef {
+	for _, path := range paths.Paths {
+		for i := range path.Proxies {
+			if p := &path.Proxies[i]; p.Enforcer == istio.ByWaypoint {
+				return waypointRef{p.GatewayOrWorkload.Namespace, p.GatewayOrWorkload.Name}
+			}
+		}
+	}
+	return waypointRef{}
+}

@@ -1,0 +1,187 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// These are the resource kinds that the commands read.
+const (
+	podKind           = "pods"
+	serviceKind       = "services"
+	gatewayKind       = "gateways.gateway.networking.k8s.io"
+	policyKind        = "authorizationpolicies.security.istio.io"
+	serviceEntryKind  = "serviceentries.networking.istio.io"
+	workloadEntryKind = "workloadentries.networking.istio.io"
+)
+
+// meshWideKinds are the kinds that apply to every namespace if they are in the
+// root namespace.
+var meshWideKinds = []string{
+	policyKind, "requestauthentications.security.istio.io", "peerauthentications.security.istio.io",
+	"envoyfilters.networking.istio.io", "wasmplugins.extensions.istio.io", "trafficextensions.extensions.istio.io",
+}
+
+// namespaceKinds are all kinds that affect the traffic of a namespace.
+var namespaceKinds = append([]string{
+	podKind, serviceKind, gatewayKind, serviceEntryKind, workloadEntryKind, "telemetries.telemetry.istio.io",
+	"networkpolicies.networking.k8s.io", "httproutes.gateway.networking.k8s.io", "virtualservices.networking.istio.io",
+}, meshWideKinds...)
+
+// maxConcurrentReads limits the namespaces or pods that are read at a time,
+// because each read runs a kubectl process.
+const maxConcurrentReads = 8
+
+// ReadNamespace reads the namespace of a waypoint, the mesh-wide policies, and
+// the namespaces with which it shares waypoints. It returns an error only if
+// the namespace does not exist or its pods cannot be read. Anything else that
+// is missing is recorded, so that each command can decide whether it matters.
+func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Options) (*NamespaceSnapshot, error) {
+	var istio *installation.Istio
+	var discovery sync.WaitGroup
+	discovery.Go(func() { istio = installation.Discover(ctx, k, o) })
+	f := readNamespace(ctx, k, o.Namespace)
+	discovery.Wait()
+	if err := f.unread["namespace"]; err != nil && !kubectl.IsForbidden(err) {
+		return nil, err
+	}
+	if err := f.unread[podKind]; err != nil {
+		return nil, err
+	}
+	f.istio = *istio
+	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, o.Namespace) }
+	f.readRelatedNamespaces(ctx, k)
+	return f, ctx.Err()
+}
+
+func readNamespace(ctx context.Context, k kubectl.Command, name string) *NamespaceSnapshot {
+	f := &NamespaceSnapshot{getObject: func(kind, object string) (*kubeObject, error) {
+		var o kubeObject
+		return &o, k.Get(ctx, &o, kind, object, "-n", name)
+	}}
+	var objects []kubeObject
+	objects, f.unread = readKinds(ctx, k, namespaceKinds, "-n", name)
+	f.addObjects(objects)
+	if err := k.Get(ctx, &f.Namespace, "namespace", name); err != nil {
+		f.unread["namespace"] = err
+	}
+	f.Namespace.Kind, f.Namespace.Metadata.Name = "Namespace", name
+	return f
+}
+
+// readRelatedNamespaces fills in f.others and f.users.
+func (f *NamespaceSnapshot) readRelatedNamespaces(ctx context.Context, k kubectl.Command) {
+	related := map[string]bool{}
+	// A reference from another namespace must name this one.
+	for _, label := range []string{waypointNamespaceLabel, canaryNamespaceLabel} {
+		var found objectList
+		if err := k.Get(ctx, &found, "namespaces,pods,services,"+serviceEntryKind+","+workloadEntryKind, "-A", "-l",
+			label+"="+f.namespaceName()); err != nil {
+			f.usersErr = err
+			break
+		}
+		for i := range found.Items {
+			related[found.Items[i].namespace()] = true
+		}
+	}
+	delete(related, f.namespaceName())
+	f.users = slices.Sorted(maps.Keys(related))
+	for _, o := range slices.Concat(f.Services, f.serviceAndWorkloadEntries, f.Pods) {
+		canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
+		related[canary.namespace], related[f.effectiveWaypointOfObject(&o).namespace] = true, true
+	}
+	related[f.namespaceWaypoint().namespace] = true
+	delete(related, "")
+	delete(related, f.namespaceName())
+	names := slices.Sorted(maps.Keys(related))
+	f.others = make([]*NamespaceSnapshot, len(names))
+	forEach(len(names), func(i int) { f.others[i] = readNamespace(ctx, k, names[i]) })
+	if root := f.istio.RootNamespace; f.in(root) == nil {
+		var unread map[string]error
+		f.meshWide, unread = readKinds(ctx, k, meshWideKinds, "-n", root)
+		f.meshWideErr = joinUnread(unread)
+	} else {
+		f.meshWideErr = joinUnread(f.in(root).unread)
+	}
+	f.meshWideErr = cmp.Or(f.istio.MeshErr, f.meshWideErr)
+}
+
+// forEach calls do concurrently for 0 to n-1, and waits for the calls.
+func forEach(n int, do func(i int)) {
+	var calls sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentReads)
+	for i := range n {
+		calls.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			do(i)
+		})
+	}
+	calls.Wait()
+}
+
+// unknownKind matches kubectl's error for a kind that the cluster does not
+// have. Older Istio releases lack some kinds.
+var unknownKind = regexp.MustCompile(`the server doesn't have a resource type "([^"]+)"`)
+
+// readKinds lists the objects of the given kinds, and returns the errors by
+// kind. A kind that the cluster does not have is not an error.
+func readKinds(ctx context.Context, k kubectl.Command, kinds []string, args ...string) (
+	objects []kubeObject, unread map[string]error,
+) {
+	unread = map[string]error{}
+	var all objectList
+	err := k.Get(ctx, &all, append([]string{strings.Join(kinds, ",")}, args...)...)
+	if err == nil {
+		return all.Items, unread
+	}
+	if m := unknownKind.FindStringSubmatch(err.Error()); m != nil {
+		rest := slices.DeleteFunc(slices.Clone(kinds), func(kind string) bool { return strings.HasPrefix(kind, m[1]) })
+		if len(rest) > 0 && len(rest) < len(kinds) {
+			return readKinds(ctx, k, rest, args...)
+		}
+	}
+	found, errs := make([]objectList, len(kinds)), make([]error, len(kinds))
+	forEach(len(kinds), func(i int) { errs[i] = k.Get(ctx, &found[i], append([]string{kinds[i]}, args...)...) })
+	for i, err := range errs {
+		objects = append(objects, found[i].Items...)
+		if err != nil && !unknownKind.MatchString(err.Error()) {
+			unread[kinds[i]] = err
+		}
+	}
+	return objects, unread
+}
+
+// joinUnread returns one short error for the kinds that could not be read, or
+// nil if there are none.
+func joinUnread(unread map[string]error) error {
+	if len(unread) == 0 {
+		return nil
+	}
+	kinds := slices.Sorted(maps.Keys(unread))
+	for _, kind := range kinds {
+		if !kubectl.IsForbidden(unread[kind]) {
+			return unread[kind]
+		}
+	}
+	return errors.New("missing permission to read " + strings.Join(kinds, ", "))
+}
+
+// oneLine returns a short form of err for a note or a check.
+func oneLine(err error) string {
+	text := err.Error()
+	if forbidden, ok := errors.AsType[*kubectl.ForbiddenError](err); ok {
+		text = strings.TrimSuffix(text, ": "+forbidden.Detail)
+	}
+	return strings.Join(strings.Fields(text), " ")
+}

@@ -1,0 +1,301 @@
+package rollout
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// loadedPolicies lists the AuthorizationPolicies in a replica's configuration,
+// as namespace/name.
+type loadedPolicies struct {
+	enforced, dryRun map[string]bool
+	// badProvider holds the CUSTOM policies that istiod has turned into denials.
+	badProvider map[string]bool
+}
+
+// readLoadedPolicies reads the listeners of a replica, which may be an Envoy.
+func readLoadedPolicies(get func(path string) ([]byte, error)) (*loadedPolicies, error) {
+	body, err := get("config_dump?resource=dynamic_listeners&mask=active_state")
+	if err != nil {
+		return nil, err
+	}
+	var dump any
+	if err := json.Unmarshal(body, &dump); err != nil {
+		return nil, err
+	}
+	l := &loadedPolicies{map[string]bool{}, map[string]bool{}, map[string]bool{}}
+	l.collect(dump, false)
+	return l, nil
+}
+
+func (l *loadedPolicies) collect(v any, shadow bool) {
+	items, _ := v.([]any)
+	for _, item := range items {
+		l.collect(item, shadow)
+	}
+	fields, _ := v.(jsonObject)
+	for key, value := range fields {
+		source, ok := authz.ParseSource(key)
+		switch name := source.Namespace + "/" + source.Name; {
+		case !ok:
+			l.collect(value, shadow || key == "shadow_rules" || key == "shadowRules")
+		case strings.HasSuffix(key, "-deny-due-to-bad-CUSTOM-action"):
+			l.badProvider[name] = true
+		case shadow && !strings.HasPrefix(key, "istio-ext-authz"): // CUSTOM rules are shadow rules too
+			l.dryRun[name] = true
+		default:
+			l.enforced[name] = true
+		}
+	}
+}
+
+// pitfallResult returns how serious a pitfall of a policy is. It returns Passed
+// for mere advice, which is left to "waypoint authz lint".
+func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult {
+	failsIf := func(condition bool) CheckResult {
+		if condition {
+			return Failed
+		}
+		return Warning
+	}
+	switch id {
+	case "around-waypoint", "selector-behind-waypoint", "namespace-wide-not-at-waypoint", "gateways-too",
+		"ip-at-waypoint", "waypoint-unused", "waypoint-denied": // checkPodsAdmit covers the last one
+		return Passed
+	case "target-missing", "target-other-namespace", "target-kind", "target-namespace", "target-without-waypoint",
+		"waypoint-missing", "waypoint-for", "headless", "action-at-ztunnel", "l7-at-ztunnel",
+		"gatewayclass-outside-root", "gatewayclass-name", "gatewayclass-version":
+		return Failed
+	case "gateway-missing", "gateway-other-namespace", "selects-waypoint", "empty-selector":
+		return failsIf(!isEnforced) // "waypoint delete" leaves a Gateway's name among other targets
+	case "sees-waypoint-identity":
+		return failsIf(!waypointHasPolicies)
+	}
+	return Warning
+}
+
+// checkPolicies checks every policy and extension in the report's scope: that
+// its targets exist and have a waypoint, and that the replicas have loaded it.
+func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatus) {
+	if f.meshWideErr != nil {
+		r.addNotChecked("policy", "mesh-wide policies", f.meshWideErr)
+	}
+	set, err := f.parseView(f.view(f.objects(), r.waypoint(), true))
+	scope := r.scope(f)
+	// Without these, the model would take their objects to be missing.
+	for _, n := range scope {
+		err = cmp.Or(err, n.unread["namespace"], n.unread[serviceKind], n.unread[gatewayKind], n.unread[policyKind])
+	}
+	if err != nil {
+		r.addNotChecked("policy", "policies", err)
+		return
+	}
+	// Assume that the Gateways of unreadable namespaces exist.
+	model := set.Mesh
+	model.Gateways = slices.Clone(model.Gateways)
+	for _, s := range model.Services {
+		if s.Waypoint == nil {
+			continue
+		}
+		if g, missing := f.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
+			model.Gateways = append(model.Gateways, istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
+		}
+	}
+	c := &policyChecker{report: r, set: set, enforcement: model.Enforcements(), proxies: r.withPolicies(proxies)}
+	c.findTraffic()
+	c.hasPolicies = slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
+		return slices.ContainsFunc(c.enforcement(&p.Policy).By, c.isHere)
+	})
+	all := slices.Clone(f.meshWide)
+	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+		all = slices.Concat(all, n.policies, n.extensionResources)
+	}
+	for i := range all {
+		c.check(&all[i], slices.Contains(scope, f.in(all[i].namespace())))
+	}
+	c.checkPodsAdmit(all)
+}
+
+// withPolicies returns the ready replicas whose policies could be read.
+func (r *StatusReport) withPolicies(proxies []*proxyStatus) (out []*proxyStatus) {
+	for _, p := range proxies {
+		switch {
+		case !p.ready:
+		case p.policies != nil:
+			out = append(out, p)
+		case p.policiesErr != nil:
+			r.addNotChecked("policy", "the policies in pod "+p.pod, p.policiesErr)
+		}
+	}
+	return out
+}
+
+// A policyChecker compares the policies with the model and the replicas.
+type policyChecker struct {
+	report      *StatusReport
+	set         *manifest.Set
+	enforcement func(*istio.Policy) istio.Enforcement
+	proxies     []*proxyStatus
+	// destinations lists what the waypoint serves, and servesHTTP says whether
+	// any of it has an HTTP port.
+	destinations []istio.Object
+	servesHTTP   bool
+	hasPolicies  bool // the waypoint enforces some policy
+}
+
+func (c *policyChecker) findTraffic() {
+	for _, d := range policydiff.Destinations(c.set) {
+		paths, err := proxypath.FindPossiblePaths(c.set, pathOptions(c.set, d, false))
+		if err == nil && waypointOn(paths) == c.report.waypoint() && !isWaypoint(c.set, d) {
+			c.destinations = append(c.destinations, d)
+			c.servesHTTP = c.servesHTTP || d.Kind == "Workload" ||
+				slices.ContainsFunc(c.set.Ports(d), func(p istio.Port) bool { return p.HTTP })
+		}
+	}
+}
+
+func (c *policyChecker) isHere(by istio.EnforcedBy) bool {
+	return by.Enforcer == istio.ByWaypoint && c.report.waypoint() == waypointRef{by.Name.Namespace, by.Name.Name}
+}
+
+// check adds the checks for one policy or extension. Its pitfalls are reported
+// only if it is in scope.
+func (c *policyChecker) check(o *kubeObject, inScope bool) {
+	r, name := c.report, o.Metadata.Name
+	if o.namespace() != r.Namespace {
+		name = o.namespace() + "/" + name
+	}
+	// The other kinds attach to their targets as a policy without rules would.
+	policy := &istio.Policy{Namespace: o.namespace(), Name: o.Metadata.Name, Spec: &securityv1beta1.AuthorizationPolicy{}}
+	for _, ref := range o.targetRefs() {
+		policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, &typev1beta1.PolicyTargetReference{
+			Group: ref.Group, Kind: ref.Kind, Name: ref.Name, Namespace: ref.Namespace,
+		})
+	}
+	isPolicy := o.Kind == "AuthorizationPolicy"
+	if p := c.set.Policy(o.namespace(), o.Metadata.Name); isPolicy && p != nil {
+		policy, name = &p.Policy, "policy "+name
+	} else if name = o.Kind + " " + name; len(o.targetRefs()) == 0 {
+		return
+	}
+	e := c.enforcement(policy)
+	for _, trap := range e.Traps {
+		result := pitfallResult(trap.ID, len(e.By) > 0, c.hasPolicies)
+		if result == Failed && (o.isDryRun() || o.Kind == "Telemetry") {
+			result = Warning
+		}
+		if result != Passed && inScope {
+			r.addCheck("policy", result, name+": "+trap.Text, trap.Fix)
+		}
+	}
+	var targets []string
+	hasHTTP := false
+	for _, by := range e.By {
+		if c.isHere(by) && (slices.Contains(c.destinations, by.Guards) ||
+			by.Guards.Kind == "Gateway" && len(c.destinations) > 0) {
+			addOnce(&targets, "%s %s", strings.ToLower(by.Guards.Kind), by.Guards.Name)
+			hasHTTP = hasHTTP || by.L7 && c.servesHTTP
+		}
+	}
+	switch {
+	case len(targets) == 0:
+	case isPolicy:
+		c.checkLoaded(o, name+" applies to "+abbreviateNames(targets), hasHTTP)
+	default:
+		r.addPassedCheck("policy", name+" targets "+abbreviateNames(targets))
+	}
+}
+
+// checkLoaded checks that each replica has the policy o. That is better evidence
+// than istiod's condition, which is often wrong for a policy that is or was a
+// dry run.
+func (c *policyChecker) checkLoaded(o *kubeObject, claim string, hasHTTP bool) {
+	r, key := c.report, o.namespace()+"/"+o.Metadata.Name
+	if o.isDryRun() {
+		claim += " as a dry run, so it denies nothing"
+	}
+	if len(c.proxies) == 0 {
+		reason := "no replica's configuration was read"
+		if condition := o.findCondition("WaypointAccepted"); condition != nil {
+			reason += "; istiod reports: " + condition.Message
+		}
+		r.addNotChecked("policy", "whether "+claim, errors.New(reason))
+		return
+	}
+	for _, p := range c.proxies {
+		switch l := p.policies; {
+		case l.badProvider[key] && !l.dryRun[key]:
+			r.addCheck("policy", Failed, "policy "+o.Metadata.Name+" denies all requests that it matches, because "+
+				"istiod cannot use its provider", "Define the provider in meshConfig.extensionProviders. istiod's log "+
+				"has the reason.")
+			return
+		case o.isDryRun() && (l.dryRun[key] || l.enforced[key]), l.enforced[key]:
+		default:
+			result := Failed
+			if o.isDryRun() || !hasHTTP { // istiod omits HTTP rules for TCP ports
+				result = Warning
+			}
+			r.addCheck("policy", result, fmt.Sprintf("%s: no (it is not in the configuration of pod %s)", claim, p.pod),
+				"If the policy is new, try again. Otherwise, check its status and istiod's log.")
+			return
+		}
+	}
+	r.addPassedCheck("policy", claim)
+}
+
+// addressRule matches the fields of a policy that test the client's address.
+var addressRule = regexp.MustCompile(`(?i)"(not)?(remote)?ipBlocks"|"(source|remote|destination)\.ip"`)
+
+// checkPodsAdmit checks that ztunnel lets the waypoint connect to the pods of
+// its destinations. A single closed port may be intended, and the model does not
+// know the addresses that one of the given policies may test.
+func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
+	evaluator := proxypath.Evaluator{Manifests: c.set}
+	for _, d := range c.destinations {
+		ports := c.set.Ports(d)
+		var closed []string
+		identity := ""
+		for _, port := range ports {
+			results, err := evaluator.Evaluate(pathOptions(c.set, d, true),
+				&query.Query{IsTCPConnection: true, Port: port.Number})
+			if err != nil {
+				c.report.addNotChecked("policy", "whether the pods of "+d.String()+" admit the waypoint", err)
+				break
+			}
+			for _, p := range slices.Concat(results.ProxyResultsForEachPath...) {
+				if p.Enforcer == istio.ByZtunnel && p.PrecedingWaypointIdentity != "" && p.Decision() == proxypath.Deny {
+					identity = p.PrecedingWaypointIdentity
+					addOnce(&closed, "%d", port.Number)
+				}
+			}
+		}
+		if len(closed) == 0 {
+			continue
+		}
+		result, verb := Failed, "deny"
+		if slices.ContainsFunc(policies, func(p kubeObject) bool {
+			return len(p.targetRefs()) == 0 && addressRule.Match(p.raw)
+		}) {
+			result, verb = Warning, "may deny"
+		} else if len(closed) < len(ports) {
+			result = Warning
+		}
+		c.report.addCheck("policy", result, fmt.Sprintf("pods of %s %s the waypoint's connections for port %s", d, verb,
+			strings.Join(closed, ", ")), "Admit the principal "+identity+" in the policies that select these pods.")
+	}
+}
