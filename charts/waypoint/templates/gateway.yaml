@@ -27,4 +27,11 @@ spec:
     - name: mesh
       port: 15008
       protocol: HBONE
+      {{- with .allowedRoutes }}
+      {{- if ne (eq (dig "namespaces" "from" "" .) "Selector") (hasKey (dig "namespaces" dict .) "selector") }}
+      {{- fail "allowedRoutes.namespaces: set both `from: Selector` and `selector`, or neither" }}
+      {{- end }}
+      allowedRoutes:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
 {{- end }}

@@ -40,6 +40,7 @@ extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: further, namespace: shop}, data: {a: b}}
 defaults:
   for: workload
+  allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: shop}}}}
   image:
     repository: registry.example/waypoint
     tag: v1
