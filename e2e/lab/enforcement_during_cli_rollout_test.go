@@ -98,7 +98,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	prober := &deniedRequestSender{client: meshClient, vip: vip, resultCounts: map[string]int{}}
 	end := prober.start()
 	defer end()
-	const commonFlags = " --service-account default -n orders --yes"
+	const commonFlags = " --service-account default -n orders --yes --verify 0"
 	for _, c := range []struct {
 		command   string
 		wantError bool

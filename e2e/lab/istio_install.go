@@ -99,16 +99,22 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 
 	// Represent the istiod process as a mirror pod, so that its Service has an
 	// endpoint and istioctl can forward ports to it.
-	_, err = l.KubeClient.CoreV1().Pods(l.istioNamespace).Create(ctx, &corev1.Pod{
+	err = l.createMirrorPod(ctx, istiodPodName, corev1.Container{Name: "discovery", Image: "pilot-discovery"},
+		map[string]string{"app": "istiod", "istio": "pilot", "istio.io/rev": l.revision})
+	if err != nil {
+		return err
+	}
+	// "waypoint status" looks for the node's ztunnel.
+	return l.createMirrorPod(ctx, "ztunnel-lab", corev1.Container{Name: "istio-proxy", Image: "ztunnel"},
+		map[string]string{"app.kubernetes.io/name": "ztunnel"})
+}
+
+func (l *Lab) createMirrorPod(ctx context.Context, name string, c corev1.Container, labels map[string]string) error {
+	_, err := l.KubeClient.CoreV1().Pods(l.istioNamespace).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Name:        istiodPodName,
-			Labels:      map[string]string{"app": "istiod", "istio": "pilot", "istio.io/rev": l.revision},
-			Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "lab"},
+			Name: name, Labels: labels, Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "lab"},
 		},
-		Spec: corev1.PodSpec{
-			NodeName:   nodeName,
-			Containers: []corev1.Container{{Name: "discovery", Image: "pilot-discovery"}},
-		},
+		Spec: corev1.PodSpec{NodeName: nodeName, Containers: []corev1.Container{c}},
 	}, metav1.CreateOptions{})
 	return err
 }

@@ -83,6 +83,7 @@ func TestWaypoint(t *testing.T) {
 		{"a service account gets a waypoint of its own", s.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", s.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", s.testOperatorCommands},
+		{"the commands report what a client sees", s.testStates},
 		{"the API server takes what the chart makes", s.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},
 		{"a service spans two networks", s.testMultiNetworkService},

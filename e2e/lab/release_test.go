@@ -29,6 +29,7 @@ func (s *meshTest) releaseSteps() []step {
 		{"Prometheus finds Istio's metrics", s.testIstioMetrics},
 		{"nothing of the configuration is without effect", s.testAllConfigIsSupported},
 		{"the commands find the installation", s.testCommandsOnRelease},
+		{"the commands report what a client sees", s.testStates},
 		{"a longer grace period clears the warning", s.testGracePeriod},
 		{"the waypoint is replaced while requests flow", s.testRollingRestart},
 		{"Envoy is replaced and restored while requests flow", s.testSwitchFromEnvoy},

@@ -77,7 +77,8 @@ func TestApplyDependsOnRelease(t *testing.T) {
 func TestStatusDetectsIgnoredCanary(t *testing.T) {
 	objects := strings.NewReplacer(`"istio.io/use-waypoint":"waypoint"`, `"istio.io/use-waypoint":"old"`,
 		`"name":"cart",`, `"name":"cart","labels":{"istio.io/use-waypoint-canary":"waypoint"},`,
-	).Replace(healthyShopNamespaceJSON)
+	).Replace(healthyShopNamespaceJSON) +
+		`{"kind":"Gateway","metadata":{"name":"old"},"spec":{"gatewayClassName":"istio-waypoint"}}`
 	for version, want := range map[string]string{"1.27.9": "binding=failed", "1.31.0": ""} {
 		f, r := parseState(t, objects), &StatusReport{Namespace: "shop", Gateway: "waypoint"}
 		f.istio.Version = version

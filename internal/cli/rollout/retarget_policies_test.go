@@ -14,7 +14,7 @@ var resourcesWithGatewayTargetRefs = []string{
 	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRefJSON + `}}`,
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"other","namespace":"shop"},"spec":{"targetRefs":[{"kind":"Gateway","name":"other"}]}}`,
 	`{"kind":"EnvoyFilter","apiVersion":"networking.istio.io/v1alpha3","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `]}}`,
-	`{"kind":"WasmPlugin","apiVersion":"extensions.istio.io/v1alpha1","metadata":{"name":"both","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `,{"kind":"Gateway","name":"cart-waypoint"}]}}`,
+	`{"kind":"WasmPlugin","apiVersion":"extensions.istio.io/v1alpha1","metadata":{"name":"both","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}`,
 }
 
 // TestApplyRetargetsPoliciesFirst verifies that the policies and extensions of

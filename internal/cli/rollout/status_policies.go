@@ -75,7 +75,7 @@ func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult 
 	}
 	switch id {
 	case "around-waypoint", "selector-behind-waypoint", "namespace-wide-not-at-waypoint", "gateways-too",
-		"ip-at-waypoint", "waypoint-unused", "waypoint-denied": // checkPodsAdmit covers the last one
+		"ip-at-waypoint", "waypoint-denied": // checkPodsAdmit covers the last one
 		return Passed
 	case "target-missing", "target-other-namespace", "target-kind", "target-namespace", "target-without-waypoint",
 		"waypoint-missing", "waypoint-for", "headless", "action-at-ztunnel", "l7-at-ztunnel",
@@ -83,6 +83,11 @@ func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult 
 		return Failed
 	case "gateway-missing", "gateway-other-namespace", "selects-waypoint", "empty-selector":
 		return failsIf(!isEnforced) // "waypoint delete" leaves a Gateway's name among other targets
+	case "waypoint-unused":
+		if isEnforced {
+			return Passed // a rollout leaves the old Gateway among the targets
+		}
+		return failsIf(!waypointHasPolicies)
 	case "sees-waypoint-identity":
 		return failsIf(!waypointHasPolicies)
 	}
@@ -194,8 +199,14 @@ func (c *policyChecker) check(o *kubeObject, inScope bool) {
 		return
 	}
 	e := c.enforcement(policy)
+	enforcers := len(e.By)
 	for _, trap := range e.Traps {
-		result := pitfallResult(trap.ID, len(e.By) > 0, c.hasPolicies)
+		if trap.ID == "waypoint-unused" {
+			enforcers--
+		}
+	}
+	for _, trap := range e.Traps {
+		result := pitfallResult(trap.ID, enforcers > 0, c.hasPolicies)
 		if result == Failed && (o.isDryRun() || o.Kind == "Telemetry") {
 			result = Warning
 		}

@@ -1,0 +1,314 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// stateFunctions are the shell functions with which the states are written.
+// Whatever they create has the label state=extra.
+const stateFunctions = `set -e
+k() { kubectl -n states "$@"; }
+object() {
+	echo "{apiVersion: $1, kind: $2, metadata: {name: $3, namespace: ${NS:-states}, labels: {state: extra$LABELS},
+		annotations: {$ANNOTATIONS}}, spec: {$4}}" | kubectl apply -f -
+}
+policy() { object security.istio.io/v1 AuthorizationPolicy "$@"; }
+service() { object v1 Service "$1" "selector: {app: cart}, ports: [{name: ${3:-http}, port: 80, targetPort: 5000}]$2"; }
+on() { echo "targetRefs: [{kind: $1, group: '$([ $1 = Service ] || echo gateway.networking.k8s.io)', name: $2}]"; }
+pods() { policy pods "selector: {matchLabels: {app: cart}}, action: $1, rules: [{from: [{source: {$2}}]}]"; }
+plugin() { object extensions.istio.io/v1alpha1 WasmPlugin plugin "$(on Service cart), $1"; }
+use() { kubectl label namespace states --overwrite istio.io/use-waypoint=$1 istio.io/use-waypoint-namespace${2:+=}${2:--}; }
+share() {
+	kubectl patch gateway shared -n infra --type merge -p \
+		'{"spec":{"listeners":[{"name":"mesh","port":15008,"protocol":"HBONE","allowedRoutes":{"namespaces":'$1'}}]}}'
+}
+move() { waypoint "$@" --service-account default -n states --yes; }
+GET='rules: [{to: [{operation: {methods: [GET]}}]}]'
+SA=cluster.local/ns/states/sa
+ALL='{"from":"All"}'
+read_only() { policy read "$(on Service cart), $GET"; }
+reset() {
+	k delete authorizationpolicy,wasmplugin,service -l state=extra
+	kubectl label namespace states --overwrite istio.io/dataplane-mode=ambient istio.io/use-waypoint=waypoint \
+		istio.io/use-waypoint-namespace-
+	k label service cart istio.io/use-waypoint- istio.io/use-waypoint-canary-
+}
+`
+
+// statesYAML has two waypoints for the Service cart, and one that can be shared.
+func statesYAML() string {
+	yaml := `
+{apiVersion: v1, kind: Namespace, metadata: {name: infra, labels: {istio.io/dataplane-mode: ambient}}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: states, labels: {istio.io/dataplane-mode: ambient}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cart, namespace: states}
+spec: {selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 5000}]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: dev, namespace: states}
+rules: [{apiGroups: ["*"], resources: ["*"], verbs: ["*"]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: dev, namespace: states}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: dev}
+subjects: [{kind: User, name: dev}]
+` + strings.NewReplacer("namespace: default", "namespace: states", "serviceAccountName: cart",
+		"serviceAccountName: default").Replace(deploymentYAML("cart", "cart", "v1", HelloV1Image)+
+		deploymentYAML("client", "client", "v1", HelloV1Image, "pause"))
+	for _, name := range []string{"waypoint, namespace: states", "second, namespace: states", "shared, namespace: infra"} {
+		yaml += `---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: ` + name + `, annotations: {sidecar.istio.io/proxyImage: "` + WaypointImage + `"}}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`
+	}
+	return yaml
+}
+
+// A meshState is one row of [meshTest.testStates].
+type meshState struct {
+	name string
+	// setup starts from a namespace that uses a waypoint and has no policy. undo
+	// reverts what the shell function reset does not.
+	setup, undo string
+	// before and after are the statuses of a GET, which is meant to be allowed,
+	// and of a POST, which is not. after defaults to before.
+	before, after string
+	command       string // defaults to status
+	exit          int
+	output        string
+	headless      bool // the client calls a pod's address
+	outsideMesh   bool // so does a client without ztunnel, after kube-proxy
+}
+
+const (
+	enforced   = "200 403"
+	unenforced = "200 200"
+	outage     = "503 403"
+)
+
+// statusStates holds the states in which status must exit with 0 exactly if the
+// client gets what the policies ask for.
+var statusStates = []meshState{
+	{name: "policy on the Service", setup: "read_only", before: enforced, output: "is healthy"},
+	{name: "policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
+		output: "policy read applies to gateway waypoint"},
+	{name: "mesh-wide policy", setup: `NS=ROOT policy read "$(on GatewayClass istio-waypoint), $GET"`,
+		undo: "kubectl delete authorizationpolicy read -n ROOT", before: enforced, output: "/read applies to gateway"},
+	{name: "pods admit the waypoint", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`, before: enforced},
+	{name: "Service overrides the namespace", setup: "read_only; k label service cart istio.io/use-waypoint=second",
+		before: enforced, command: "waypoint status -n states second"},
+	{name: "stale Gateway among the targets", before: enforced, output: "gone does not exist",
+		setup: `policy read "$(on Gateway 'waypoint}, {kind: Gateway, group: gateway.networking.k8s.io, name: gone'), $GET"`},
+	{name: "headless companion", before: enforced, output: "is headless",
+		setup: `service peers ', clusterIP: None'; policy read "$(on Gateway waypoint), $GET"`},
+	{name: "TCP Service with a policy", before: enforced, output: "policy db applies to service db",
+		setup: `read_only; service db '' tcp; policy db "$(on Service db), rules: [{from: [{source: {namespaces: [a]}}]}]"`},
+	{name: "dry run", before: enforced, output: "as a dry run",
+		setup: `read_only; ANNOTATIONS='istio.io/dry-run: "true"' policy try "$(on Service cart), action: DENY, $GET"`},
+	{name: "enforced after a dry run", before: enforced,
+		setup: `ANNOTATIONS='istio.io/dry-run: "true"' read_only; k annotate authorizationpolicy read istio.io/dry-run-`},
+	{name: "canary", setup: "read_only; move canary 50% --name second --verify 0", before: enforced,
+		command: "waypoint status -n states second", output: "sends 50%"},
+	{name: "user of one namespace", setup: "read_only", before: enforced,
+		command: "waypoint status -n states --kubectl kubectl,--as,dev", output: "passed the checks that could run"},
+	{name: "shared waypoint", setup: "read_only; share $ALL; use shared infra", before: enforced,
+		command: "waypoint status -n infra", output: "policy states/read applies to service cart"},
+	{name: "shared waypoint from its user", setup: "read_only; use shared infra", before: enforced,
+		command: "waypoint status -n states shared", output: "infra/shared is healthy"},
+	{name: "shared waypoint that the user cannot read", setup: "read_only; use shared infra", before: enforced,
+		command: "waypoint status -n states shared --kubectl kubectl,--as,dev", output: "uses the waypoint"},
+
+	{name: "user of a shared waypoint left the mesh", command: "waypoint status -n infra", before: unenforced, exit: 1,
+		outsideMesh: true,
+		setup:       "read_only; use shared infra; kubectl label namespace states istio.io/dataplane-mode-",
+		output:      "not in the ambient mesh"},
+	{name: "no allowedRoutes", setup: `read_only; share '{"from":"Same"}'; use shared infra`, before: unenforced,
+		command: "waypoint status -n infra", exit: 1, output: "in namespace states uses the waypoint: no"},
+	{name: "typo in the Service's label", before: unenforced, exit: 1, output: "states/waypiont, which does not exist",
+		setup: `service other; policy read "$(on Gateway waypoint), $GET"; k label service cart istio.io/use-waypoint=waypiont`},
+	{name: "Service opts out", setup: "service other; read_only; k label service cart istio.io/use-waypoint=none",
+		before: unenforced, exit: 1, output: "does not use a waypoint"},
+	{name: "typo in the target", setup: `policy read "$(on Service carts), $GET"`, before: unenforced, exit: 1,
+		output: "carts does not exist"},
+	{name: "policy on a deleted Gateway", setup: `policy read "$(on Gateway gone), $GET"`, before: unenforced, exit: 1,
+		output: "gone does not exist"},
+	{name: "policy on an unused Gateway", setup: `policy read "$(on Gateway second), $GET"`, before: unenforced, exit: 1,
+		output: "No Service or workload uses"},
+	{name: "GatewayClass outside the root", setup: `policy read "$(on GatewayClass istio-waypoint), $GET"`,
+		before: unenforced, exit: 1, output: "must be in the root namespace"},
+	{name: "selector for the waypoint", before: unenforced, exit: 1, output: "Waypoints ignore policies with a selector",
+		setup: `policy read "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}, $GET"`},
+	{name: "pods deny a client that they cannot see", setup: `pods DENY "principals: [$SA/client]"`, before: unenforced,
+		exit: 1, output: "can still connect"},
+	{name: "headless Service", setup: `service peers ', clusterIP: None'; policy read "$(on Service peers), $GET"`,
+		headless: true, before: unenforced, exit: 1, output: "is headless"},
+	{name: "pods deny the waypoint", setup: `read_only; pods ALLOW "principals: [$SA/second]"`, before: outage, exit: 1,
+		output: "deny the waypoint's connections"},
+	{name: "HTTP policy with a selector", setup: `policy read "selector: {matchLabels: {app: cart}}, $GET"`,
+		before: "503 503", exit: 1, output: "ztunnel cannot inspect HTTP"},
+	{name: "unknown CUSTOM provider", before: "403 403", exit: 1, output: "cannot use its provider",
+		setup: `policy custom "$(on Service cart), action: CUSTOM, provider: {name: missing}, rules: [{}]"`},
+	{name: "skipped plugin", before: unenforced, exit: 1, output: "Fix the plugin",
+		setup: `plugin "url: 'oci://gowaypoint.invalid/ratelimit', failStrategy: FAIL_OPEN, pluginConfig: {per: x}"`},
+	{name: "no replicas", setup: "read_only; k scale deployment second --replicas 0; use second", before: "0 0",
+		undo:    "k scale deployment second --replicas 1; k rollout status deployment/second",
+		command: "waypoint status -n states second", exit: 1, output: "ready pods: 0"},
+	{name: "waypoint for workloads", before: unenforced, exit: 1, output: "waypoint-for: workload",
+		setup:   "read_only; use shared infra; kubectl label gateway shared -n infra istio.io/waypoint-for=workload; share $ALL",
+		undo:    "kubectl label gateway shared -n infra istio.io/waypoint-for-",
+		command: "waypoint status -n infra"},
+}
+
+// commandStates holds the states in which a command may exit with 0 only if the
+// client then gets what the policies ask for.
+var commandStates = []meshState{
+	{name: "move with a policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
+		command: "move canary 100% --name second", output: "verified: waypoint states/second handled"},
+	{name: "move to a waypoint that the pods deny", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
+		before: enforced, command: "move canary 100% --name second", exit: 2, output: "to fix: kubectl patch"},
+	{name: "the same with the printed fix", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
+		before: enforced, output: "verified: waypoint",
+		command: `eval "$(move canary 100% --name second | sed -n 's/^# to fix: //p')"; move canary 100% --name second`},
+	{name: "the same with force", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`, before: enforced,
+		command: "move canary 100% --name second --force", exit: 255, output: "The labels were restored"},
+	{name: "rollback from an outage", before: outage, after: enforced, command: "move canary 0% --name second",
+		setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"; k label service cart istio.io/use-waypoint=second`},
+	{name: "first waypoint", setup: "read_only; use none", before: unenforced, after: enforced,
+		command: "move canary 100% --name second --verify 0 -o json", output: `"intended"`},
+	{name: "first waypoint hides a denied client", setup: `pods DENY "principals: [$SA/client]"; use none`, before: "0 0",
+		command: "move canary 100% --name second", exit: 2, output: "DENIED -> ALLOWED"},
+	{name: "delete a shared waypoint", setup: "read_only; use shared infra", before: enforced,
+		command: "waypoint delete shared -n infra --yes", exit: 2, output: "stop enforcing AuthorizationPolicy states/read"},
+	{name: "move as the user of one namespace", setup: "read_only", before: enforced, output: "not checked: mesh-wide",
+		command: "move canary 100% --name second --verify 0 --kubectl kubectl,--as,dev"},
+}
+
+// testStates compares the exit code of a command in each state with what a
+// client gets.
+func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
+	s.applyManifests(ctx, t, statesYAML())
+	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace states infra --wait=false") })
+	shell := func(t *testing.T, script string) {
+		t.Helper()
+		out, err := s.RunShellCommand(ctx, stateFunctions+strings.ReplaceAll(script, "ROOT", s.istioNamespace))
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+	}
+	shell(t, `for d in states/{waypoint,second,cart,client} infra/shared; do
+		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
+	for _, state := range slices.Concat(statusStates, commandStates) {
+		if state.name == "canary" && s.release != "" {
+			continue // testCommandsOnRelease covers it
+		}
+		t.Run(state.name, func(t *testing.T) {
+			defer shell(t, state.undo)
+			shell(t, "reset; "+state.setup)
+			s.checkState(ctx, t, &state)
+		})
+	}
+}
+
+func (s *meshTest) checkState(ctx context.Context, t *testing.T, state *meshState) {
+	probe := s.newStateProbe(ctx, t, state)
+	await := func(want string) {
+		t.Helper()
+		eventually(t, 30*time.Second, func() error {
+			if got := probe(); got != want {
+				return fmt.Errorf("GET and POST: got %s, want %s", got, want)
+			}
+			return nil
+		})
+	}
+	await(state.before)
+	command := state.command
+	if command == "" {
+		command = "waypoint status -n states waypoint"
+	}
+	run := func() error {
+		out, _ := s.RunShellCommand(ctx, stateFunctions+"set +e; "+command+`; echo "exit code $?."`)
+		if !strings.Contains(out, fmt.Sprintf("exit code %d.", state.exit)) || !strings.Contains(out, state.output) {
+			return fmt.Errorf("%s: want exit code %d and %q, got:\n%s", command, state.exit, state.output, out)
+		}
+		return nil
+	}
+	if strings.HasPrefix(command, "waypoint status") {
+		if healthy := state.before == enforced; healthy != (state.exit == 0) {
+			t.Fatalf("the client gets %s, which contradicts exit code %d", state.before, state.exit)
+		}
+		eventually(t, 15*time.Second, run) // the client may have seen the previous state
+	} else {
+		traffic, stop := context.WithCancel(ctx)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			for tick := time.Tick(50 * time.Millisecond); traffic.Err() == nil; <-tick {
+				probe()
+			}
+		}()
+		if err := run(); err != nil {
+			t.Error(err)
+		}
+		stop()
+		<-done
+	}
+	if state.after != "" {
+		await(state.after)
+	} else {
+		await(state.before)
+	}
+}
+
+// newStateProbe returns a function that returns the statuses of a GET and a
+// POST from the client to cart. A failed connection has status 0.
+func (s *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *meshState) func() string {
+	pods := map[string]string{}
+	list, err := s.KubeClient.CoreV1().Pods("states").List(ctx, metav1.ListOptions{LabelSelector: "app"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	address, err := s.VIP(ctx, "states", "cart", 80)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range list.Items {
+		pods[p.Labels["app"]] = p.Name
+		if p.Labels["app"] == "cart" && (state.headless || state.outsideMesh) {
+			address = p.Status.PodIP + ":5000"
+		}
+	}
+	dialer, err := s.MeshRoutedClient(ctx, "states", pods["client"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(dialer.Close)
+	if state.outsideMesh {
+		sandbox, err := s.PodRunner.Sandbox("states", pods["client"])
+		if err != nil {
+			t.Fatal(err)
+		}
+		dialer = realZtunnelClient{sandbox} // a plain connection
+	}
+	client := dialer.HTTPClient(address, false)
+	client.Timeout = 2 * time.Second
+	return func() string {
+		return fmt.Sprint(sendHello(client, http.MethodGet).status, sendHello(client, http.MethodPost).status)
+	}
+}

@@ -1,0 +1,190 @@
+package rollout
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+func policyJSON(name, spec string) string {
+	return `{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"` + name +
+		`","namespace":"shop"},"spec":{` + spec + `}}`
+}
+
+// admit returns a policy for the cart pods that lists the given accounts.
+func admit(action string, accounts ...string) string {
+	return policyJSON("pods", `"action":"`+action+`","selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{`+
+		`"source":{"principals":["cluster.local/ns/shop/sa/`+strings.Join(accounts, `","cluster.local/ns/shop/sa/`)+
+		`"]}}]}]`)
+}
+
+func TestEffectsOfApply(t *testing.T) {
+	const onNew = `"targetRefs":[{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]`
+	for _, c := range []struct {
+		name, waypoint, policy string
+		percent                int
+		unsafe, other          string // other is in a fix or an intended change
+	}{
+		{"ordinary move", "waypoint", "", 100, "", ""},
+		{"first waypoint", "", "", 100, "", "ALLOWED -> DENIED"},
+		{"pods admit the old one", "waypoint", admit("ALLOW", "waypoint"), 100, "ALLOWED -> DENIED",
+			`["cluster.local/ns/shop/sa/waypoint","cluster.local/ns/shop/sa/cart-waypoint"]`},
+		{"the same as a canary", "waypoint", admit("ALLOW", "waypoint"), 1, "ALLOWED -> DENIED", "kubectl patch"},
+		{"the same without traffic", "waypoint", admit("ALLOW", "waypoint"), 0, "", ""},
+		{"pods admit both", "waypoint", admit("ALLOW", "waypoint", "cart-waypoint"), 100, "", ""},
+		{"pods deny the old one", "waypoint", admit("DENY", "waypoint"), 100, "DENIED -> ALLOWED", "kubectl patch"},
+		{"pods admit a client", "", admit("ALLOW", "web"), 100, "ALLOWED -> DENIED", "sa/cart-waypoint"},
+		{"pods deny a client", "", admit("DENY", "web"), 100, "DENIED -> ALLOWED", "copy the rules"},
+		{"new one allows more", "waypoint", policyJSON("all", onNew+`,"rules":[{}]`), 50, "DENIED -> ALLOWED", "same"},
+	} {
+		f := shopNamespaceState(t, c.waypoint, c.policy)
+		steps, _, err := Apply(f,
+			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := f.Effects(kubectl.DefaultCommand, "cart-waypoint", steps)
+		if (len(e.Unsafe) > 0) != (c.unsafe != "") || !strings.Contains(fmt.Sprint(e.Unsafe), c.unsafe) ||
+			!strings.Contains(fmt.Sprint(e.Fixes, e.Intended), c.other) {
+			t.Errorf("%s: got %+v, want unsafe changes %q and also %q", c.name, e, c.unsafe, c.other)
+		}
+	}
+}
+
+func TestBrokenCanaryCanOnlyShrink(t *testing.T) {
+	f := shopNamespaceState(t, "waypoint", admit("ALLOW", "waypoint"))
+	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10}
+	steps, _, err := Apply(f, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f = stateAfterSteps(t, f, steps)
+	for _, o.TrafficPercent = range []int{0, 5, 50, 100} {
+		steps, _, err := PlanCanaryTrafficShift(f, o)
+		unsafe := f.Effects(nil, "cart-waypoint", steps).Unsafe
+		if want := o.TrafficPercent > 10; err != nil || (len(unsafe) > 0) != want {
+			t.Errorf("from 10%% to %d%%: got %q and error %v, want unsafe %v", o.TrafficPercent, unsafe, err, want)
+		}
+	}
+}
+
+func TestDeleteOfSharedWaypoint(t *testing.T) {
+	const infra = `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"infra"}}
+{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"shared","namespace":"infra"},` +
+		`"spec":{"gatewayClassName":"istio-waypoint",` +
+		`"listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]}}`
+	for want, change := range map[string]func(*NamespaceSnapshot){
+		"stop enforcing AuthorizationPolicy shop/read": func(f *NamespaceSnapshot) {
+			f.users = []string{"shop"}
+			f.others = []*NamespaceSnapshot{shopNamespaceState(t, `shared","istio.io/use-waypoint-namespace":"infra`)}
+		},
+		"cannot be searched":  func(f *NamespaceSnapshot) { f.usersErr = errors.New("forbidden") },
+		"is unknown: no luck": func(f *NamespaceSnapshot) { f.unread = map[string]error{policyKind: errors.New("no luck")} },
+		"[]":                  func(*NamespaceSnapshot) {},
+	} {
+		f := parseState(t, infra)
+		change(f)
+		steps, _, err := DeleteSteps(f, "shared")
+		if got := fmt.Sprint(f.Effects(nil, "shared", steps).Unsafe); err != nil || !strings.Contains(got, want) {
+			t.Errorf("delete: got %s and error %v, want %q", got, err, want)
+		}
+	}
+}
+
+func TestDeleteWaitsForPods(t *testing.T) {
+	f := shopNamespaceState(t, "waypoint")
+	steps, _, err := Apply(f,
+		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	steps, _, err = DeleteSteps(stateAfterSteps(t, f, steps), "cart-waypoint")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "while kubectl get pods -n shop -l 'istio.io/use-waypoint=cart-waypoint,"
+	if got := steps[len(steps)-2].ShellCommand(kubectl.DefaultCommand); !strings.HasPrefix(got, want) {
+		t.Errorf("the step before the deletion is %s, want %s...", got, want)
+	}
+}
+
+func TestApplyInheritsParameters(t *testing.T) {
+	f := shopNamespaceState(t, "old", `{"kind":"Gateway","metadata":{"name":"old","namespace":"shop"},"spec":{`+
+		`"gatewayClassName":"istio-waypoint","infrastructure":{"parametersRef":{"kind":"ConfigMap","name":"big"}}}}`)
+	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service"})
+	if err != nil || !strings.Contains(steps[0].StdinManifest, "name: big") {
+		t.Errorf("got %+v and error %v, want a Gateway with the old parametersRef", steps, err)
+	}
+}
+
+func TestCanaryResumesInterruptedRollback(t *testing.T) {
+	f := shopNamespaceState(t, "waypoint")
+	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
+	steps, _, _ := Apply(f, o)
+	f = stateAfterSteps(t, f, steps)
+	rollback, _, _ := PlanCanaryTrafficShift(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart"})
+	for i := range rollback {
+		interrupted := stateAfterSteps(t, f, rollback[:i])
+		steps, _, err := PlanCanaryTrafficShift(interrupted, o)
+		if got := stateAfterSteps(t, interrupted, steps).formatWaypointsOfTestService(); got != "cart-waypoint" {
+			t.Errorf("after %d steps: canary 100%% leads to %q (error %v), want cart-waypoint", i, got, err)
+		}
+	}
+}
+
+func TestSampleBlamesOnlyTheWaypoint(t *testing.T) {
+	for _, c := range []struct {
+		cause         string
+		before, after int
+		want          bool
+	}{
+		{"endpoint_denied", 0, 1, true}, {"endpoint_denied", 7, 7, false}, {"endpoint_error", 0, 100, false},
+		{"endpoint_unreachable", 0, 50, true}, {"endpoint_unreachable", 40, 42, false}, {"no_endpoints", 0, 99, false},
+	} {
+		count, requests := c.before, 0
+		s, err := takeSample(t.Context(), func(path string) ([]byte, error) {
+			if path != "top" {
+				count, requests = c.after, 100
+				return nil, nil
+			}
+			return fmt.Appendf(nil, `{"routes":[{"service":"a","requests":%d}],`+
+				`"failures":[{"id":"1","service":"a","cause":%q,"count":%d}]}`, requests, c.cause, count), nil
+		}, 0)
+		if err != nil || (len(s.failed()) > 0) != c.want {
+			t.Errorf("%+v: got %+v and error %v", c, s, err)
+		}
+	}
+}
+
+func TestStatusChecksPolicies(t *testing.T) {
+	target := func(kind, name string) string {
+		group := map[string]string{"Gateway": "gateway.networking.k8s.io"}[kind]
+		return policyJSON("more", fmt.Sprintf(`"targetRefs":[{"group":%q,"kind":%q,"name":%q}],"rules":[{}]`, group,
+			kind, name))
+	}
+	const read = `{"rules":{"policies":{"ns[shop]-policy[read]-rule[0]":{}}}}`
+	for _, c := range []struct{ name, policy, dump, want string }{
+		{"healthy", "", read, ""},
+		{"not loaded", "", "{}", "policy=failed"},
+		{"loaded as a dry run", "", strings.Replace(read, "rules", "shadow_rules", 1), "policy=failed"},
+		{"bad provider", "", `{"istio-ext-authz-ns[shop]-policy[read]-rule[0]-deny-due-to-bad-CUSTOM-action":{}}`,
+			"policy=failed"},
+		{"missing Service", target("Service", "carts"), read, "policy=failed"},
+		{"missing Gateway", target("Gateway", "gone"), read, "policy=failed"},
+		{"pods admit the waypoint", admit("ALLOW", "waypoint"), read, ""},
+		{"pods deny the waypoint", admit("ALLOW", "other"), read, "policy=failed policy=failed"},
+	} {
+		loaded, err := readLoadedPolicies(func(string) ([]byte, error) { return []byte(c.dump), nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := &StatusReport{Namespace: "shop", Gateway: "waypoint"}
+		r.checkPolicies(shopNamespaceState(t, "waypoint", c.policy), []*proxyStatus{{ready: true, policies: loaded}})
+		if got := formatFailuresAndWarnings(t, r); got != c.want {
+			t.Errorf("%s: got %q, want %q\n%+v", c.name, got, c.want, r.Checks)
+		}
+	}
+}
