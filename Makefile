@@ -70,7 +70,7 @@ test-long: ## Run the checks that are too slow for CI (requires root; takes hour
 	$(MAKE) e2e ON_ENVOY=.
 	$(MAKE) meshes soak istio-tests release
 	$(MAKE) istio-releases
-	GOWAYPOINT_LAB_NEWEST=1 $(MAKE) lab
+	GOWAYPOINT_LAB_NEWEST=1 GOWAYPOINT_LAB_ALL_STATES=1 $(MAKE) lab
 	$(MAKE) bench-full
 
 race: ## Run the concurrent packages with the race detector; PACKAGES=./waypoint selects fewer
@@ -156,7 +156,7 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake
-	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 go test -tags $(TAG),lab -count=1 -v -timeout 1h -run TestWaypoint ./lab
+	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 1h -run TestWaypoint ./lab
 
 # Envoy's failures are published too, so only a missing report is an error.
 record: ## Refresh the stored results of Envoy and older Istio releases (requires root and pip)

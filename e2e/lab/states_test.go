@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -84,6 +85,8 @@ spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, p
 // A meshState is one row of [meshTest.testStates].
 type meshState struct {
 	name string
+	// quick selects the state for every run. All states take too long for CI.
+	quick bool
 	// setup starts from a namespace that uses a waypoint and has no policy. undo
 	// reverts what the shell function reset does not.
 	setup, undo string
@@ -106,7 +109,8 @@ const (
 // statusStates holds the states in which status must exit with 0 exactly if the
 // client gets what the policies ask for.
 var statusStates = []meshState{
-	{name: "policy on the Service", setup: "read_only", before: enforced, output: "is healthy"},
+	{quick: true,
+		name: "policy on the Service", setup: "read_only", before: enforced, output: "is healthy"},
 	{name: "policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
 		output: "policy read applies to gateway waypoint"},
 	{name: "mesh-wide policy", setup: `NS=ROOT policy read "$(on GatewayClass istio-waypoint), $GET"`,
@@ -120,15 +124,18 @@ var statusStates = []meshState{
 		setup: `service peers ', clusterIP: None'; policy read "$(on Gateway waypoint), $GET"`},
 	{name: "TCP Service with a policy", before: enforced, output: "policy db applies to service db",
 		setup: `read_only; service db '' tcp; policy db "$(on Service db), rules: [{from: [{source: {namespaces: [a]}}]}]"`},
-	{name: "dry run", before: enforced, output: "as a dry run",
+	{quick: true,
+		name: "dry run", before: enforced, output: "as a dry run",
 		setup: `read_only; ANNOTATIONS='istio.io/dry-run: "true"' policy try "$(on Service cart), action: DENY, $GET"`},
 	{name: "enforced after a dry run", before: enforced,
 		setup: `ANNOTATIONS='istio.io/dry-run: "true"' read_only; k annotate authorizationpolicy read istio.io/dry-run-`},
 	{name: "canary", setup: "read_only; move canary 50% --name second --verify 0", before: enforced,
 		command: "waypoint status -n states second", output: "sends 50%"},
-	{name: "user of one namespace", setup: "read_only", before: enforced,
+	{quick: true,
+		name: "user of one namespace", setup: "read_only", before: enforced,
 		command: "waypoint status -n states --kubectl kubectl,--as,dev", output: "passed the checks that could run"},
-	{name: "shared waypoint", setup: "read_only; share $ALL; use shared infra", before: enforced,
+	{quick: true,
+		name: "shared waypoint", setup: "read_only; use shared infra", before: enforced,
 		command: "waypoint status -n infra", output: "policy states/read applies to service cart"},
 	{name: "shared waypoint from its user", setup: "read_only; use shared infra", before: enforced,
 		command: "waypoint status -n states shared", output: "infra/shared is healthy"},
@@ -139,13 +146,16 @@ var statusStates = []meshState{
 		outsideMesh: true,
 		setup:       "read_only; use shared infra; kubectl label namespace states istio.io/dataplane-mode-",
 		output:      "not in the ambient mesh"},
-	{name: "no allowedRoutes", setup: `read_only; share '{"from":"Same"}'; use shared infra`, before: unenforced,
+	{undo: "share $ALL",
+		name: "no allowedRoutes", setup: `read_only; share '{"from":"Same"}'; use shared infra`, before: unenforced,
 		command: "waypoint status -n infra", exit: 1, output: "in namespace states uses the waypoint: no"},
-	{name: "typo in the Service's label", before: unenforced, exit: 1, output: "states/waypiont, which does not exist",
+	{quick: true,
+		name: "typo in the Service's label", before: unenforced, exit: 1, output: "states/waypiont, which does not exist",
 		setup: `service other; policy read "$(on Gateway waypoint), $GET"; k label service cart istio.io/use-waypoint=waypiont`},
 	{name: "Service opts out", setup: "service other; read_only; k label service cart istio.io/use-waypoint=none",
 		before: unenforced, exit: 1, output: "does not use a waypoint"},
-	{name: "typo in the target", setup: `policy read "$(on Service carts), $GET"`, before: unenforced, exit: 1,
+	{quick: true,
+		name: "typo in the target", setup: `policy read "$(on Service carts), $GET"`, before: unenforced, exit: 1,
 		output: "carts does not exist"},
 	{name: "policy on a deleted Gateway", setup: `policy read "$(on Gateway gone), $GET"`, before: unenforced, exit: 1,
 		output: "gone does not exist"},
@@ -159,11 +169,13 @@ var statusStates = []meshState{
 		exit: 1, output: "can still connect"},
 	{name: "headless Service", setup: `service peers ', clusterIP: None'; policy read "$(on Service peers), $GET"`,
 		headless: true, before: unenforced, exit: 1, output: "is headless"},
-	{name: "pods deny the waypoint", setup: `read_only; pods ALLOW "principals: [$SA/second]"`, before: outage, exit: 1,
+	{quick: true,
+		name: "pods deny the waypoint", setup: `read_only; pods ALLOW "principals: [$SA/second]"`, before: outage, exit: 1,
 		output: "deny the waypoint's connections"},
 	{name: "HTTP policy with a selector", setup: `policy read "selector: {matchLabels: {app: cart}}, $GET"`,
 		before: "503 503", exit: 1, output: "ztunnel cannot inspect HTTP"},
-	{name: "unknown CUSTOM provider", before: "403 403", exit: 1, output: "cannot use its provider",
+	{quick: true,
+		name: "unknown CUSTOM provider", before: "403 403", exit: 1, output: "cannot use its provider",
 		setup: `policy custom "$(on Service cart), action: CUSTOM, provider: {name: missing}, rules: [{}]"`},
 	{name: "skipped plugin", before: unenforced, exit: 1, output: "Fix the plugin",
 		setup: `plugin "url: 'oci://gowaypoint.invalid/ratelimit', failStrategy: FAIL_OPEN, pluginConfig: {per: x}"`},
@@ -171,7 +183,7 @@ var statusStates = []meshState{
 		undo:    "k scale deployment second --replicas 1; k rollout status deployment/second",
 		command: "waypoint status -n states second", exit: 1, output: "ready pods: 0"},
 	{name: "waypoint for workloads", before: unenforced, exit: 1, output: "waypoint-for: workload",
-		setup:   "read_only; use shared infra; kubectl label gateway shared -n infra istio.io/waypoint-for=workload; share $ALL",
+		setup:   "read_only; use shared infra; kubectl label gateway shared -n infra istio.io/waypoint-for=workload",
 		undo:    "kubectl label gateway shared -n infra istio.io/waypoint-for-",
 		command: "waypoint status -n infra"},
 }
@@ -179,14 +191,17 @@ var statusStates = []meshState{
 // commandStates holds the states in which a command may exit with 0 only if the
 // client then gets what the policies ask for.
 var commandStates = []meshState{
-	{name: "move with a policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
+	{quick: true,
+		name: "move with a policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
 		command: "move canary 100% --name second", output: "verified: waypoint states/second handled"},
-	{name: "move to a waypoint that the pods deny", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
+	{quick: true,
+		name: "move to a waypoint that the pods deny", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before: enforced, command: "move canary 100% --name second", exit: 2, output: "to fix: kubectl patch"},
 	{name: "the same with the printed fix", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before: enforced, output: "verified: waypoint",
 		command: `eval "$(move canary 100% --name second | sed -n 's/^# to fix: //p')"; move canary 100% --name second`},
-	{name: "the same with force", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`, before: enforced,
+	{quick: true,
+		name: "the same with force", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`, before: enforced,
 		command: "move canary 100% --name second --force", exit: 255, output: "The labels were restored"},
 	{name: "rollback from an outage", before: outage, after: enforced, command: "move canary 0% --name second",
 		setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"; k label service cart istio.io/use-waypoint=second`},
@@ -194,7 +209,8 @@ var commandStates = []meshState{
 		command: "move canary 100% --name second --verify 0 -o json", output: `"intended"`},
 	{name: "first waypoint hides a denied client", setup: `pods DENY "principals: [$SA/client]"; use none`, before: "0 0",
 		command: "move canary 100% --name second", exit: 2, output: "DENIED -> ALLOWED"},
-	{name: "delete a shared waypoint", setup: "read_only; use shared infra", before: enforced,
+	{quick: true,
+		name: "delete a shared waypoint", setup: "read_only; use shared infra", before: enforced,
 		command: "waypoint delete shared -n infra --yes", exit: 2, output: "stop enforcing AuthorizationPolicy states/read"},
 	{name: "move as the user of one namespace", setup: "read_only", before: enforced, output: "not checked: mesh-wide",
 		command: "move canary 100% --name second --verify 0 --kubectl kubectl,--as,dev"},
@@ -214,9 +230,11 @@ func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
 	}
 	shell(t, `for d in states/{waypoint,second,cart,client} infra/shared; do
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
+	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		if state.name == "canary" && s.release != "" {
-			continue // testCommandsOnRelease covers it
+		// A release before 1.31 has no canaries; see testCommandsOnRelease.
+		if state.name == "canary" && s.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
+			continue
 		}
 		t.Run(state.name, func(t *testing.T) {
 			defer shell(t, state.undo)

@@ -53,7 +53,6 @@ func enterExampleDir(t *testing.T) (policy string) {
 func TestOutputFormats(t *testing.T) {
 	// These commands print no result of their own, or serve until they stop.
 	unstructured := []string{"demo", "dashboard", "proxy", "request", "wait", "waypoint", "authz"}
-	unstructured = append(unstructured, "apply", "canary", "delete") // these print a shell script
 	for _, c := range allCommands(newRootCommand()) {
 		f := c.Flags().ShorthandLookup("o")
 		if f == nil {

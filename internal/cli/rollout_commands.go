@@ -132,9 +132,6 @@ func (f *rolloutFlags) fetchNamespaceSnapshot(
 	if f.verify < 0 {
 		return nil, usageError{fmt.Errorf("invalid --verify %v: must not be negative", f.verify)}
 	}
-	if f.output != "text" && f.output != "json" {
-		return nil, usageError{fmt.Errorf("invalid --output %q: must be text or json", f.output)}
-	}
 	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(),
 		installation.Options{Namespace: f.namespace, Gateway: gateway, Revision: revision})
 	if err == nil {

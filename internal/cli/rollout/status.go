@@ -97,7 +97,9 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	r.checkGracePeriod(proxies)
 	r.checkPolicies(f, proxies)
 	if g != nil {
-		f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, here.namespace) }
+		f.readEnvoyFilters = func() (envoyfilter.Set, error) {
+			return envoyfilter.Read(ctx, k, &f.istio, here.namespace)
+		}
 		r.checkEnvoyFilterVersions(f, proxies, func(version string) string {
 			var gateway envoyfilter.Gateway
 			_ = json.Unmarshal(g.raw, &gateway) // the API server has validated it

@@ -118,7 +118,8 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 			continue
 		}
 		if g, missing := f.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
-			model.Gateways = append(model.Gateways, istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
+			model.Gateways = append(model.Gateways,
+				istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
 		}
 	}
 	c := &policyChecker{report: r, set: set, enforcement: model.Enforcements(), proxies: r.withPolicies(proxies)}
@@ -186,7 +187,9 @@ func (c *policyChecker) check(o *kubeObject, inScope bool) {
 		name = o.namespace() + "/" + name
 	}
 	// The other kinds attach to their targets as a policy without rules would.
-	policy := &istio.Policy{Namespace: o.namespace(), Name: o.Metadata.Name, Spec: &securityv1beta1.AuthorizationPolicy{}}
+	policy := &istio.Policy{
+		Namespace: o.namespace(), Name: o.Metadata.Name, Spec: &securityv1beta1.AuthorizationPolicy{},
+	}
 	for _, ref := range o.targetRefs() {
 		policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, &typev1beta1.PolicyTargetReference{
 			Group: ref.Group, Kind: ref.Kind, Name: ref.Name, Namespace: ref.Namespace,

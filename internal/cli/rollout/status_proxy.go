@@ -60,25 +60,28 @@ func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string,
 		proxies = append(proxies, p)
 	}
 	forEach(len(proxies), func(i int) {
-		p := proxies[i]
-		p.err = replicas.ReadAdmin(ctx, k, namespace, p.pod, adminTimeout, func(get func(string) ([]byte, error)) error {
-			if err := p.readAdminEndpoints(get); err != nil {
-				return err
-			}
-			p.policies, p.policiesErr = readLoadedPolicies(get)
-			if !slices.ContainsFunc(p.recentFailures(), func(f diagnosis.FailureCount) bool {
-				return slices.Contains(waypointCauses, f.Cause)
-			}) {
-				return nil
-			}
-			s, err := takeSample(ctx, get, failureWatchTime)
-			if err == nil {
-				p.failing = s.failed()
-			}
-			return err
-		})
+		proxies[i].err = replicas.ReadAdmin(ctx, k, namespace, proxies[i].pod, adminTimeout,
+			func(get func(string) ([]byte, error)) error { return proxies[i].read(ctx, get) })
 	})
 	return proxies
+}
+
+// read fills in p. It watches the replica briefly if it has recent failures.
+func (p *proxyStatus) read(ctx context.Context, get func(path string) ([]byte, error)) error {
+	if err := p.readAdminEndpoints(get); err != nil {
+		return err
+	}
+	p.policies, p.policiesErr = readLoadedPolicies(get)
+	if !slices.ContainsFunc(p.recentFailures(), func(f diagnosis.FailureCount) bool {
+		return slices.Contains(waypointCauses, f.Cause)
+	}) {
+		return nil
+	}
+	s, err := takeSample(ctx, get, failureWatchTime)
+	if err == nil {
+		p.failing = s.failed()
+	}
+	return err
 }
 
 var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
