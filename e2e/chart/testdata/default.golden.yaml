@@ -269,6 +269,8 @@ metadata:
 ---
 # NOTES
 # Waypoint shop/waypoint (for: service) runs as service account waypoint.
+#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
+#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
 #   Wait until it is ready:
 #     kubectl -n shop rollout status deployment/waypoint --timeout=2m
 #   To send traffic through it, label the namespace or a Service:

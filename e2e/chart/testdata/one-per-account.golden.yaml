@@ -559,6 +559,8 @@ metadata:
 ---
 # NOTES
 # Waypoint bookinfo/reviews-waypoint (for: workload) runs as service account reviews-waypoint.
+#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
+#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
 #   Wait until it is ready:
 #     kubectl -n bookinfo rollout status deployment/reviews-waypoint --timeout=2m
 #   To use it for service account reviews, label that account's pods. List their Deployments:
@@ -570,6 +572,8 @@ metadata:
 #     kubectl -n bookinfo logs -l gateway.networking.k8s.io/gateway-name=reviews-waypoint --prefix
 # 
 # Waypoint bookinfo/ratings-waypoint (for: all) runs as service account ratings-proxy.
+#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
+#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
 #   Wait until it is ready:
 #     kubectl -n bookinfo rollout status deployment/ratings-waypoint --timeout=2m
 #   To use it for service account ratings, label that account's pods. List their Deployments:

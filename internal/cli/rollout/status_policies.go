@@ -292,7 +292,8 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 				break
 			}
 			for _, p := range slices.Concat(results.ProxyResultsForEachPath...) {
-				if p.Enforcer == istio.ByZtunnel && p.PrecedingWaypointIdentity != "" && p.Decision() == proxypath.Deny {
+				if p.Enforcer == istio.ByZtunnel && p.PrecedingWaypointIdentity != "" &&
+					p.Decision() == proxypath.Deny {
 					identity = p.PrecedingWaypointIdentity
 					addOnce(&closed, "%d", port.Number)
 				}
