@@ -80,6 +80,9 @@ func (f *NamespaceSnapshot) Effects(k kubectl.Command, waypoint string, steps []
 func (c *comparison) addUnread() {
 	f := c.cluster
 	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+		if n.routesErr != nil {
+			addOnce(&c.NotChecked, "routes in namespace %s: %s", n.namespaceName(), oneLine(n.routesErr))
+		}
 		if err := joinUnread(n.unread); err != nil && n == f {
 			addOnce(&c.Unsafe, "the effect on requests is unknown: %s", oneLine(err))
 		} else if err != nil {

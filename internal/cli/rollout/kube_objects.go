@@ -148,8 +148,14 @@ func (o *kubeObject) isManuallyDeployedGateway() bool {
 
 // isGatewayService reports whether o is the Service of a waypoint.
 func (o *kubeObject) isGatewayService() bool {
-	return o.Metadata.Labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" ||
-		o.Metadata.Labels["gateway.networking.k8s.io/gateway-class-name"] == waypointClass
+	return hasWaypointLabels(func(name string) string { return o.Metadata.Labels[name] })
+}
+
+// hasWaypointLabels reports whether the labels of an object, which label looks
+// up, mark it as part of a waypoint.
+func hasWaypointLabels(label func(name string) string) bool {
+	return label("gateway.istio.io/managed") == "istio.io-mesh-controller" ||
+		label("gateway.networking.k8s.io/gateway-class-name") == waypointClass
 }
 
 type ownerReference struct {

@@ -125,6 +125,10 @@ func (f *NamespaceSnapshot) view(s objectSet, w waypointRef, prefer bool) []byte
 		if percent >= 100 || percent > 0 && prefer != isPrimary {
 			labels[useWaypointLabel], labels[waypointNamespaceLabel] = canary.name, canary.namespace
 		}
+		label := func(name string) string { return stringAt(o, "metadata", "labels", name) }
+		if o["kind"] == "Service" && hasWaypointLabels(label) {
+			labels[useWaypointLabel] = "none" // Istio does not bind it
+		}
 		if accounts[key] != "" {
 			annotations["gateway.istio.io/service-account"] = accounts[key]
 		}

@@ -28,6 +28,9 @@ type NamespaceSnapshot struct {
 	routing                   []kubeObject // routes and PeerAuthentications
 	networkPolicies           []kubeObject
 	unread                    map[string]error // by kind
+	// routesErr is not among unread, because routes follow a Service to any
+	// waypoint and so need not stop a move.
+	routesErr error
 
 	// others are the namespaces that use a waypoint of this one, or whose
 	// waypoints this one uses. users names the former, unless usersErr is set.

@@ -17,12 +17,14 @@ import (
 
 // These are the resource kinds that the commands read.
 const (
-	podKind           = "pods"
-	serviceKind       = "services"
-	gatewayKind       = "gateways.gateway.networking.k8s.io"
-	policyKind        = "authorizationpolicies.security.istio.io"
-	serviceEntryKind  = "serviceentries.networking.istio.io"
-	workloadEntryKind = "workloadentries.networking.istio.io"
+	podKind            = "pods"
+	serviceKind        = "services"
+	gatewayKind        = "gateways.gateway.networking.k8s.io"
+	policyKind         = "authorizationpolicies.security.istio.io"
+	serviceEntryKind   = "serviceentries.networking.istio.io"
+	httpRouteKind      = "httproutes.gateway.networking.k8s.io"
+	virtualServiceKind = "virtualservices.networking.istio.io"
+	workloadEntryKind  = "workloadentries.networking.istio.io"
 )
 
 // meshWideKinds are the kinds that apply to every namespace if they are in the
@@ -35,7 +37,7 @@ var meshWideKinds = []string{
 // namespaceKinds are all kinds that affect the traffic of a namespace.
 var namespaceKinds = append([]string{
 	podKind, serviceKind, gatewayKind, serviceEntryKind, workloadEntryKind, "telemetries.telemetry.istio.io",
-	"networkpolicies.networking.k8s.io", "httproutes.gateway.networking.k8s.io", "virtualservices.networking.istio.io",
+	"networkpolicies.networking.k8s.io", httpRouteKind, virtualServiceKind,
 }, meshWideKinds...)
 
 // maxConcurrentReads limits the namespaces or pods that are read at a time,
@@ -72,6 +74,9 @@ func readNamespace(ctx context.Context, k kubectl.Command, name string) *Namespa
 	var objects []kubeObject
 	objects, f.unread = readKinds(ctx, k, namespaceKinds, "-n", name)
 	f.addObjects(objects)
+	f.routesErr = cmp.Or(f.unread[httpRouteKind], f.unread[virtualServiceKind])
+	delete(f.unread, httpRouteKind)
+	delete(f.unread, virtualServiceKind)
 	if err := k.Get(ctx, &f.Namespace, "namespace", name); err != nil {
 		f.unread["namespace"] = err
 	}

@@ -86,7 +86,14 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	}
 	g, _ := f.gateway(here)
 	var proxies []*proxyStatus
-	if w, err := readWaypointWorkload(ctx, k, here); err != nil {
+	w, err := readWaypointWorkload(ctx, k, here)
+	if kubectl.IsForbidden(err) && here.namespace == namespace {
+		r.addNotChecked("replicas", "the waypoint's Deployment", err)
+		w, err = decodeWaypointDeploymentAndPods(slices.DeleteFunc(slices.Clone(f.Pods), func(p kubeObject) bool {
+			return p.Metadata.Labels[gatewayNameLabel] != here.name
+		}))
+	}
+	if err != nil {
 		r.addNotChecked("replicas", "the waypoint's pods", err)
 	} else {
 		r.checkWaypointPods(g, w)
@@ -193,7 +200,7 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 // images of the waypoint's pods to the report. The Gateway g may be nil.
 func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAndPods) {
 	d, ready := w.deployment, w.readyPodCount()
-	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
+	wanted, describe := 1, "Check istiod's log: no Deployment was found for the Gateway."
 	if d != nil {
 		wanted = d.Spec.Replicas
 		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace,
