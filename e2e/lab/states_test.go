@@ -28,7 +28,10 @@ service() { object v1 Service "$1" "selector: {app: cart}, ports: [{name: ${3:-h
 on() { echo "targetRefs: [{kind: $1, group: '$([ $1 = Service ] || echo gateway.networking.k8s.io)', name: $2}]"; }
 pods() { policy pods "selector: {matchLabels: {app: cart}}, action: $1, rules: [{from: [{source: {$2}}]}]"; }
 plugin() { object extensions.istio.io/v1alpha1 WasmPlugin plugin "$(on Service cart), $1"; }
-use() { kubectl label namespace states --overwrite istio.io/use-waypoint=$1 istio.io/use-waypoint-namespace${2:+=}${2:--}; }
+use() {
+	kubectl label namespace states --overwrite istio.io/use-waypoint=$1 \
+		istio.io/use-waypoint-namespace${2:+=}${2:--}
+}
 share() {
 	kubectl patch gateway shared -n infra --type merge -p \
 		'{"spec":{"listeners":[{"name":"mesh","port":15008,"protocol":"HBONE","allowedRoutes":{"namespaces":'$1'}}]}}'
