@@ -137,6 +137,10 @@ func (r *meshReader) checkBackends(route *Route) {
 		case to.GetSubset() != "" && r.mesh.Service(s.Namespace, s.Name) == nil:
 			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that "+
 				"Service does not use the waypoint", to.GetSubset(), name)
+		case len(route.wildcards) > 0 && r.mesh.Service(s.Namespace, s.Name) == nil:
+			// istiod looks up the backends outside of a waypoint by the exact host.
+			r.warnf(route.source, "the demo reaches the backend %s, but a cluster may not, because that Service "+
+				"does not use the waypoint and spec.hosts has a wildcard", name)
 		}
 	}
 }
