@@ -209,7 +209,7 @@ func (r *manifestReader) readSidecar(o *meshObject) {
 		return
 	}
 	if o.Reason == "" {
-		o.Reason = "it hides the Service from the client"
+		o.Reason = "it hides the Service or one of its routes from the client"
 		for _, listener := range o.spec.memberValue("egress").elements() {
 			o.hosts = append(o.hosts, stringList(listener.memberValue("hosts"))...)
 		}
@@ -222,17 +222,22 @@ func (r *manifestReader) readSidecar(o *meshObject) {
 func (s *Set) ClientUnknowns(client *istio.Workload, destination istio.Object) []*Unknown {
 	t := &Target{Target: istio.Target{RootNamespace: s.RootNamespace(), Workload: client}}
 	return slices.DeleteFunc(s.UnknownsAt(AtClient, t, istio.BySidecar), func(u *Unknown) bool {
-		return u.Kind == "Sidecar" && (destination.Kind == "Workload" ||
-			slices.ContainsFunc(u.hosts, func(h string) bool {
+		imports := func(from string) bool {
+			return slices.ContainsFunc(u.hosts, func(h string) bool {
 				namespace, pattern, _ := strings.Cut(h, "/")
 				if namespace == "." {
 					namespace = client.Namespace
 				}
-				return (namespace == "*" || namespace == destination.Namespace) &&
+				return (namespace == "*" || namespace == from) &&
 					slices.ContainsFunc(s.hostsOf(destination), func(h string) bool {
 						return mesh.MatchesHost(pattern, h)
 					})
-			}))
+			})
+		}
+		// A Sidecar selects a route by the route's own namespace.
+		hidden := func(r *mesh.Route) bool { return !imports(r.Namespace) }
+		return u.Kind == "Sidecar" && (destination.Kind == "Workload" ||
+			imports(destination.Namespace) && !slices.ContainsFunc(s.MeshRoutes(destination), hidden))
 	})
 }
 

@@ -172,6 +172,10 @@ func (f *pathFinder) addBackend(before []Proxy, rule *mesh.Rule, to mesh.Backend
 		g.addProxySequenceToResult(ProxySequence{Proxies: before})
 		return
 	}
+	if s := f.manifests.Service(service); s != nil && s.Headless && service != f.foundPaths.Destination {
+		g.addRouteUnknown(len(before), rule.Route, "its backend "+to.Host+
+			" is headless, so the proxy may keep the address that the client called")
+	}
 	g.backend, g.subset = service, f.manifests.Subset(to.Host, to.Subset)
 	g.port = cmp.Or(to.Port, f.manifests.SingleServicePort(service), f.port)
 	g.addPathsToPods(before, g.servicePods())
@@ -191,7 +195,8 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	// order of the resulting groups depends on the age of the objects.
 	var groups [][]*mesh.Route
 	index := map[[3]string]int{}
-	for _, r := range f.manifests.MeshRoutes(destination) {
+	routes := f.manifests.MeshRoutes(destination)
+	for _, r := range routes {
 		own := r.Namespace == destination.Namespace || r.Namespace == proxyNamespace
 		if !own && (len(before) > 0 || r.Kind == "HTTPRoute") ||
 			len(mesh.NewTable([]*mesh.Route{r}, "mesh", f.port)) == 0 {
@@ -212,6 +217,15 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	}
 	for _, group := range groups[1:] {
 		f.addRouteUnknown(len(before), group[0], "it competes with "+groups[0][0].String()+", and the older one wins")
+	}
+	// At a sidecar, a route for a more specific host hides a wildcard, even if
+	// the sidecar then does not use that route.
+	isWildcard := func(host string) bool { return strings.HasPrefix(host, "*") }
+	if first := groups[0][0]; len(before) == 0 && len(groups) == 1 && first.Kind == "VirtualService" &&
+		slices.ContainsFunc(first.Hosts, isWildcard) {
+		if i := slices.IndexFunc(routes, func(r *mesh.Route) bool { return r != first }); i >= 0 {
+			f.addRouteUnknown(0, first, "it has a wildcard host, and "+routes[i].String()+" may hide it")
+		}
 	}
 	table := mesh.NewTable(groups[0], "mesh", f.port)
 	if i := slices.IndexFunc(table, func(r *mesh.Rule) bool { return r.Port != 0 }); i >= 0 && f.port == 0 {

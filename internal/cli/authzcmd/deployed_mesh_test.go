@@ -96,7 +96,9 @@ func TestUnknownObjectsAreNamed(t *testing.T) {
 			"}, spec: {}}}")
 	}
 	extAuthz := filter("envoy.filters.http.ext_authz")
+	wildcard := istioYAML("VirtualService", "v", "hosts: ['*.local'], http: [{redirect: {uri: /}}]")
 	check := "check ." + checkAdmin
+	fromSidecar := "check . --for Service/shop/cart --source cluster.local/ns/shop/sa/default"
 	runCommandCases(t, []commandCase{
 		{"EnvoyFilter", filesFromManifests(sidecarMesh(), extAuthz), check, exitError, "EnvoyFilter shop/login"},
 		{"EnvoyFilter without a sidecar", filesFromManifests(waypointMesh(), extAuthz), check, exitOK, "ALLOW"},
@@ -117,6 +119,18 @@ func TestUnknownObjectsAreNamed(t *testing.T) {
 		{"wrapped policy elsewhere", filesFromManifests(waypointMesh(), wrapper("bank")), check, exitOK, "ALLOW"},
 		{"route field", filesFromManifests(waypointMesh(), istioYAML("VirtualService", "v",
 			"hosts: [cart], http: [{delegate: {name: other}}]")), check, exitError, "spec.http.delegate"},
+		{"wildcard route", filesFromManifests(sidecarMesh(), wildcard), fromSidecar, exitOK, "ALLOW"},
+		{"hidden wildcard route", filesFromManifests(sidecarMesh(), wildcard, httpRouteYAML("infra/r",
+			"kind: Service, name: cart, namespace: shop", "{backendRefs: [{name: cart, namespace: shop}]}")),
+			fromSidecar, exitError, "HTTPRoute infra/r may hide it"},
+		{"route that a Sidecar hides", filesFromManifests(sidecarMesh(),
+			istioYAML("Sidecar", "default", "egress: [{hosts: [./*]}]"), istioYAML("VirtualService", "infra/v",
+				"hosts: [cart.shop.svc.cluster.local], http: [{redirect: {uri: /}}]")),
+			fromSidecar, exitError, "Sidecar shop/default"},
+		{"route to a headless Service", filesFromManifests(waypointMesh(),
+			objectYAML("v1", "Service", "db", "", "clusterIP: None, selector: {app: db}, ports: [{port: 80}]"),
+			httpRouteYAML("r", "kind: Service, name: cart", "{backendRefs: [{name: db, port: 80}]}")),
+			check, exitError, "is headless"},
 		{"plugin added", diffInputFiles(waypointMesh(), plugin("phase: AUTHN")), "diff a.yaml b.yaml", exitError,
 			"WasmPlugin shop/login"},
 		{"plugin unchanged", diffInputFiles(waypointMesh()+plugin("phase: AUTHN"), ""), "diff a.yaml b.yaml", exitOK,
