@@ -40,7 +40,7 @@ func buildRelease(t *testing.T, release string) string {
 //
 //	istiod  the release rejects the fixture's manifests, or crashes on them
 //	envoy   with the same xDS, Envoy fails every request line that gowaypoint fails
-//	random  Envoy fails too, but which lines fail depends on a random endpoint
+//	random  Envoy fails too, but whether a line fails depends on a random endpoint
 //	log     all responses are as expected, and only a log or the census differs
 func TestFixturesOnReleases(t *testing.T) {
 	_, err := envoy.Binary(t.Context())
@@ -58,8 +58,8 @@ func TestFixturesOnReleases(t *testing.T) {
 					}
 				}
 			}
-			for name := range expected {
-				if failed[name] == "" {
+			for name, cause := range expected {
+				if failed[name] == "" && cause != "random" {
 					t.Errorf("%s is listed as an expected failure, but did not fail", name)
 				}
 			}
