@@ -56,8 +56,12 @@ type Gateway struct {
 type address struct{ Type string }
 
 // Managed reports whether istiod creates the Deployment of g. It does not if g
-// has a Hostname address, as the Helm chart's Gateways do.
-func (g *Gateway) Managed() bool { return !slices.Contains(g.Spec.Addresses, address{"Hostname"}) }
+// has several addresses, or one that is not an IP address. The Helm chart's
+// Gateways have a Hostname address.
+func (g *Gateway) Managed() bool {
+	all := g.Spec.Addresses
+	return len(all) == 0 || len(all) == 1 && (all[0].Type == "" || all[0].Type == "IPAddress")
+}
 
 // PinCommand returns the command that makes the pods of g report the given
 // version and keeps their other settings. If istiod does not manage the pods,
@@ -66,16 +70,27 @@ func (g *Gateway) PinCommand(k kubectl.Command, version string) string {
 	if !g.Managed() {
 		return fmt.Sprintf("set proxyMetadata.%s to %s in the Helm values", PinVariable, version)
 	}
-	target := []string{"gateway", g.Metadata.Name, "-n", g.Metadata.Namespace}
-	// If this field is set, istiod copies no other annotations to the pods.
+	return g.AnnotateCommand(k, PinAnnotation, Pin(g.podAnnotations()[PinAnnotation], version))
+}
+
+// podAnnotations returns the annotations that istiod copies to the pods. If g has
+// infrastructure annotations, it copies no others.
+func (g *Gateway) podAnnotations() map[string]string {
 	if annotations := g.Spec.Infrastructure.Annotations; annotations != nil {
-		change := object{PinAnnotation: Pin(annotations[PinAnnotation], version)}
-		patch := encode(object{"spec": object{"infrastructure": object{"annotations": change}}})
+		return annotations
+	}
+	return g.Metadata.Annotations
+}
+
+// AnnotateCommand returns the command that gives the pods of g an annotation.
+func (g *Gateway) AnnotateCommand(k kubectl.Command, name, value string) string {
+	target := []string{"gateway", g.Metadata.Name, "-n", g.Metadata.Namespace}
+	if g.Spec.Infrastructure.Annotations != nil {
+		patch := encode(object{"spec": object{"infrastructure": object{"annotations": object{name: value}}}})
 		return k.CommandLine(slices.Concat([]string{"patch"}, target, []string{"--type", "merge", "-p", patch})...)
 	}
-	config, set := g.Metadata.Annotations[PinAnnotation]
-	args := slices.Concat([]string{"annotate"}, target, []string{PinAnnotation + "=" + Pin(config, version)})
-	if set {
+	args := slices.Concat([]string{"annotate"}, target, []string{name + "=" + value})
+	if _, set := g.Metadata.Annotations[name]; set {
 		args = append(args, "--overwrite")
 	}
 	return k.CommandLine(args...)

@@ -165,7 +165,7 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	if w.Result, err = check(dump, o.Extensions, version); err != nil {
 		return err
 	}
-	w.decide(o, g, switched, version.isUncertain())
+	w.decide(o, version)
 	return nil
 }
 
@@ -196,18 +196,20 @@ func readDump(
 }
 
 // decide sets the verdict, its reason and the command from w.Result.
-func (w *WaypointReport) decide(o ClusterOptions, g *envoyfilter.Gateway, switched, unreadFilters bool) {
+func (w *WaypointReport) decide(o ClusterOptions, version *versionChange) {
 	if f := w.Obstacle(o.Strict); f != nil {
 		w.Verdict = CannotSwitch
 		w.Reason = strings.TrimSuffix(f.Setting+": "+f.ImpactDescription, ": ")
 		return
 	}
-	if unreadFilters && o.Strict {
+	// One of those filters may be what authenticates the requests.
+	if version.isUncertain() {
 		w.Verdict = NotChecked
-		w.Reason = "some EnvoyFilters could not be read"
+		w.Reason = "some EnvoyFilters could not be read; to keep them all in force, pin the version: " +
+			version.pinCommand()
 		return
 	}
-	if switched {
+	if version.switched {
 		w.Verdict = Switched
 		return
 	}
@@ -216,17 +218,10 @@ func (w *WaypointReport) decide(o ClusterOptions, g *envoyfilter.Gateway, switch
 	if w.Obstacle(true) != nil || w.Counts().NotChecked > 0 {
 		reasons = append(reasons, "review its findings first")
 	}
-	if unreadFilters {
-		reasons = append(reasons, "some EnvoyFilters could not be read")
-	}
-	if !g.Managed() {
-		reasons = append(reasons, "istiod does not manage its Deployment, so set the image there")
+	if g := version.gateway; g.Managed() {
+		w.Command = g.AnnotateCommand(o.Kubectl, imageAnnotation, o.Image)
 	} else {
-		args := []string{"annotate", "gateway", w.Gateway, "-n", w.Namespace, imageAnnotation + "=" + o.Image}
-		if _, set := g.Metadata.Annotations[imageAnnotation]; set {
-			args = append(args, "--overwrite")
-		}
-		w.Command = o.Kubectl.CommandLine(args...)
+		reasons = append(reasons, "istiod does not manage its Deployment, so set the image there")
 	}
 	w.Reason = strings.Join(reasons, "; ")
 }

@@ -96,6 +96,10 @@ func TestCheckCluster(t *testing.T) {
 		return `{"items":[{"metadata":{"name":"auth","namespace":"root"},"spec":{"targetRefs":[{"kind":"GatewayClass",
 "name":"istio-waypoint"}],"configPatches":[{"match":{"proxy":{"proxyVersion":"` + expression + `"}}}]}}]}`
 	}
+	withSpec := func(field string) map[string]string {
+		const class = `"gatewayClassName":"istio-waypoint"`
+		return map[string]string{"--all-namespaces": strings.Replace(gateways, class, class+","+field, 1)}
+	}
 	healthy := map[string]string{
 		"--all-namespaces":                gateways,
 		pods:                              `{"items":[{"metadata":{"name":"w-0"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}]}`,
@@ -123,13 +127,24 @@ func TestCheckCluster(t *testing.T) {
 			"unreadable filters that add nothing visible",
 			map[string]string{rootFilters: "?", dump: httpDumpJSON(releasedVersion)}, NotChecked, "could not be read",
 		},
+		{
+			"unreadable filters with a pinned version",
+			map[string]string{rootFilters: "?", dump: httpDumpJSON(pinnedVersion)}, CanSwitch, "proxyImage=a/b",
+		},
+		{
+			"infrastructure annotations", withSpec(`"infrastructure":{"annotations":{"a":"b"}}`), CanSwitch,
+			`{"spec":{"infrastructure":{"annotations":{"sidecar.istio.io/proxyImage":"a/b"}}}}`,
+		},
+		{"one address", withSpec(`"addresses":[{"value":"10.0.0.1"}]`), CanSwitch, "annotate gateway"},
+		{"two addresses", withSpec(`"addresses":[{"value":"10.0.0.1"},{"value":"::1"}]`), CanSwitch, "does not manage"},
 		{"unsupported filter", map[string]string{dump: httpDumpJSON("", unsupported)}, CannotSwitch, "1 failing closed"},
 		{"no pod", map[string]string{pods: none}, NotChecked, "no ready pod"},
 		{"empty dump", map[string]string{dump: ""}, NotChecked, "pod w-0 is empty"},
 	} {
 		outputs := maps.Clone(healthy)
 		maps.Copy(outputs, c.changes)
-		r, err := CheckCluster(t.Context(), ClusterOptions{Kubectl: kubectltest.Fake(t, outputs), Image: "a/b", Strict: true})
+		strict := c.want == CannotSwitch
+		r, err := CheckCluster(t.Context(), ClusterOptions{Kubectl: kubectltest.Fake(t, outputs), Image: "a/b", Strict: strict})
 		testutil.NoError(t, err)
 		if len(r.Waypoints) != 1 || !r.Has(c.want) || !strings.Contains(r.Text(), c.text) {
 			t.Errorf("%s: want the verdict %s and the text %q, got:\n%s", c.name, c.want, c.text, r.Text())
