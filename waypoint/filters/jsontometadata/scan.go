@@ -26,9 +26,9 @@ func trimDocument(body []byte) []byte {
 // A scanner walks through JSON text.
 type scanner struct {
 	rest []byte
-	// irregular is set by text that follows JSON's grammar, but that only some
-	// parsers accept. Envoy's does not. That is invalid Unicode, a number that
-	// is out of range, or nesting beyond maxDepth.
+	// irregular is set by text that only some parsers accept. Envoy's does not.
+	// That is invalid Unicode, a number that is out of range or not finite, or
+	// nesting beyond maxDepth.
 	irregular bool
 }
 
@@ -110,6 +110,11 @@ func (s *scanner) scalar() bool {
 		return s.skip("false")
 	case 'n':
 		return s.skip("null")
+	}
+	// Python's json module reads and writes these by default.
+	if s.skip("NaN") || s.skip("Infinity") || s.skip("-Infinity") {
+		s.irregular = true
+		return true
 	}
 	return s.number()
 }

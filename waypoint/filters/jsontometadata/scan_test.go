@@ -22,7 +22,7 @@ func FuzzScanner(f *testing.F) {
 		root := s.value()
 		s.peek()
 		valid := root != nil && len(s.rest) == 0
-		if want := json.Valid(text); valid != want && len(text) < 10_000 { // its limit on nesting
+		if want := json.Valid(text); valid != want && (want || !s.irregular) {
 			t.Fatalf("scanning %q: valid is %t, want %t", text, valid, want)
 		}
 		var object map[string]json.RawMessage
@@ -40,7 +40,7 @@ func TestIrregularJSON(t *testing.T) {
 	for text, want := range map[string]bool{
 		`"é\ud83d\ude00\ufffd"`: false, `9223372036854775807`: false, `1e308`: false, nested(maxDepth): false,
 		"\"\xff\"": true, `"\ud83d"`: true, `"\ude00\ud83d"`: true, `9223372036854775808`: true, `1e999`: true,
-		nested(maxDepth + 1): true,
+		nested(maxDepth + 1): true, `{"x":NaN}`: true, `[Infinity,-Infinity]`: true,
 	} {
 		s := scanner{rest: []byte(text)}
 		if valid := s.value() != nil; !valid || s.irregular != want {
