@@ -37,6 +37,39 @@ func WithoutReplaced(set *manifest.Set) *manifest.Set {
 	return set.WithPolicies(rest)
 }
 
+// KeepsRules reports whether the given policies, which belong to one proxy, repeat
+// each rule for client in the policies that they replace. Deleting those then
+// denies none of the client's calls.
+func KeepsRules(policies []istio.Policy, client string) bool {
+	replaced := map[string]bool{}
+	for i := range policies {
+		for name := range strings.SplitSeq(policies[i].Annotations[ReplacesAnnotation], ",") {
+			replaced[name] = true
+		}
+	}
+	var old, kept []*securityv1beta1.Rule
+	for i := range policies {
+		p := &policies[i]
+		for _, rule := range p.Spec.GetRules() {
+			rule = proto.CloneOf(rule)
+			rule.When = slices.DeleteFunc(rule.When, func(c *securityv1beta1.Condition) bool {
+				return c.GetKey() == "source.principal" && len(c.GetNotValues()) == 0 &&
+					slices.Contains(c.GetValues(), client)
+			})
+			switch rule = limitTo(rule, []string{client}); {
+			case rule == nil || p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW:
+			case replaced[p.Namespace+"/"+p.Name]:
+				old = append(old, rule)
+			default:
+				kept = append(kept, rule)
+			}
+		}
+	}
+	return !slices.ContainsFunc(old, func(a *securityv1beta1.Rule) bool {
+		return !slices.ContainsFunc(kept, func(b *securityv1beta1.Rule) bool { return proto.Equal(a, b) })
+	})
+}
+
 // existingAllows returns the enforced ALLOW policies of the proxies that would
 // enforce p.
 func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy) {

@@ -80,6 +80,11 @@ func (h *CallHistory) addCall(metric string, s *model.SampleStream) {
 	if atWaypoint && e.Service+e.Workload == "" && (code == "0" || code >= "400" || code == "" && flags > "-") {
 		return
 	}
+	// A session to a pod's address that ended at the waypoint names neither.
+	if atWaypoint && protocol == "tcp" && s.Metric["destination_service"] == "unknown" &&
+		s.Metric["destination_workload"] == "unknown" {
+		return
+	}
 	c := h.callOf(e)
 	c.present = h.mark(c.present, s, 0)
 	c.active = h.mark(c.active, s, grew)

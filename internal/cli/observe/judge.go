@@ -129,7 +129,7 @@ func (c *checker) judgeMeasured(m *measuredCall) {
 		s.add(kindLabels, "the waypoint reached its limit of dry-run series, so some callers are not named")
 	case m.breaks:
 		s.add(kindDenied, "calls from %s would be denied", from)
-	case m.allowed:
+	case m.allowed && c.survivesDeletion(s, c.atPorts(proxy, nil), entryFor(m.ClientDestinationPair), from):
 		first := c.history.firstSeen(m.present)
 		if !cover.complete { // it may be the measurement that is new
 			first = c.history.End
@@ -292,6 +292,23 @@ func (c *checker) markReported(s *subject, p *proxypath.Proxy, call *call) {
 func (c *checker) judgeAtPod(call *call) {
 	c.hasPodCalls = true
 	s, to := c.locate(call.ClientDestinationPair)
+	s.received = s.received || call.succeeded()
+	c.judgeAtPodOf(s, call, to)
+	w := entryFor(call.ClientDestinationPair).Workload(c.Manifests)
+	if w == nil {
+		return
+	}
+	// A pod's proxy names one of the Services that select it, and it may be wrong.
+	for _, service := range c.Manifests.ServicesOf(w) {
+		if other := c.subject(service.Object); other != s && len(service.Selector) > 0 {
+			other.received = other.received || call.succeeded() && service.Waypoint == nil
+			c.judgeAtPodOf(other, call, to)
+		}
+	}
+}
+
+// judgeAtPodOf adds to s the judgment of a call that a pod's proxy reported.
+func (c *checker) judgeAtPodOf(s *subject, call *call, to istio.Object) {
 	e := entryFor(call.ClientDestinationPair)
 	w := e.Workload(c.Manifests)
 	if to.Kind == "Workload" && w == nil && c.reachesPods(to.Namespace, false) {
@@ -314,7 +331,6 @@ func (c *checker) judgeAtPod(call *call) {
 		direct.RejectionReason = ""
 		proxies = append(proxies, c.atPorts(&direct, c.podPorts(e, w, call))...)
 	}
-	s.received = s.received || call.succeeded()
 	if call.lacksIdentity && len(s.enforcers) > 0 {
 		s.add(kindLabels, "series from the pods' proxy have no source_principal label")
 		return
@@ -388,9 +404,7 @@ func (c *checker) judge(call *call, s *subject, to istio.Object, proxies []*prox
 	if !call.succeeded() && (!call.unconnected || today.Decision == traffic.Denied) {
 		return
 	}
-	if c.final != nil && known.certain && future.Decision != traffic.Denied &&
-		decide(c.final, proxies, e).Decision == traffic.Denied {
-		s.add(kindDenied, "calls from %s would be denied once the replaced policies are deleted", from)
+	if known.certain && future.Decision != traffic.Denied && !c.survivesDeletion(s, proxies, e, from) {
 		return
 	}
 	switch {
@@ -409,6 +423,36 @@ func (c *checker) judge(call *call, s *subject, to istio.Object, proxies []*prox
 	if (known.certain || known.measured || future.Decision == traffic.Allowed) && !c.isWaypoint(e) {
 		s.sawCaller(describeClient(call.ClientDestinationPair, istio.Object{}), c.history.firstSeen(call.present))
 	}
+}
+
+// survivesDeletion reports whether deleting the replaced policies is known to deny
+// no further call like e. Otherwise, it adds a reason to s. A waypoint's counter
+// cannot show this, because it counts those policies as enforced.
+func (c *checker) survivesDeletion(s *subject, proxies []*proxypath.Proxy, e *traffic.LogEntry, from string) bool {
+	if c.final == nil {
+		return true
+	}
+	switch decide(c.final, proxies, e).Decision {
+	case traffic.Allowed:
+		return true
+	case traffic.Denied:
+		s.add(kindDenied, "calls from %s would be denied once the replaced policies are deleted", from)
+		return false
+	default:
+	}
+	for _, p := range proxies {
+		if p == nil {
+			continue
+		}
+		policies := slices.DeleteFunc(slices.Clone(c.future.Manifests.PoliciesFor(&p.Target.Target)),
+			func(policy istio.Policy) bool { return !p.Target.IsTargetedBy(policy.Namespace, policy.Spec) })
+		if !traffic.KeepsRules(policies, e.ClientIdentity) {
+			s.add(kindUndecided, "a replaced policy has a rule for %s that its replacement lacks; copy the rule, or "+
+				"replay an access log", from)
+			return false
+		}
+	}
+	return true
 }
 
 func (c *checker) undecided(s *subject, from string, future traffic.ReplayResult, known evidence) {
