@@ -115,7 +115,7 @@ differential: ## Compare authz with Envoy on a million generated cases; options:
 	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./differential -pairs $(PAIRS) -seed $(SEED)
 
 meshes: ## Compare the policy tools with istiod on generated meshes; options: SEED, MESHES
-	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy -count=1 -v -timeout 4h ./generated
+	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy,prometheus -count=1 -v -timeout 4h ./generated
 
 PROGRAMS ?= 1000
 

@@ -25,6 +25,8 @@ type Cluster struct {
 	addresses map[string]netip.Addr
 
 	sentToWaypoints int // counts requests
+	// onDeliver, if not nil, is called for each flow that reaches a pod.
+	onDeliver func(*pod, flow, Outcome)
 }
 
 type pod struct {
@@ -258,6 +260,9 @@ func (c *Cluster) deliver(f flow) Outcome {
 	}
 	if p != nil {
 		out.Pod = p.namespace + "/" + p.name
+	}
+	if p != nil && c.onDeliver != nil {
+		c.onDeliver(p, f, out)
 	}
 	out.Host, out.Path, out.Header = f.Host, cmp.Or(f.Path, "/"), f.Header
 	return out

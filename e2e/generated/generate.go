@@ -18,8 +18,10 @@ type Options struct {
 	Rare bool
 }
 
-// meshConfig defines the provider of CUSTOM policies, which allows everything.
-const meshConfig = "extensionProviders: [{name: ext, envoyExtAuthzHttp: {service: authz.example, port: 8000}}]"
+// meshConfig defines the provider of CUSTOM policies, which allows everything. It
+// turns metrics on, as Istio's charts do.
+const meshConfig = "extensionProviders: [{name: ext, envoyExtAuthzHttp: {service: authz.example, port: 8000}}]\n" +
+	"defaultProviders: {metrics: [prometheus]}"
 
 type generator struct {
 	*rand.Rand

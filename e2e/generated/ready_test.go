@@ -1,0 +1,254 @@
+//go:build prometheus
+
+package generated
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/prometheus/common/model"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+const dryRun = "istio.io/dry-run"
+
+// A trial holds what "waypoint authz ready" said about a mesh with dry-run
+// policies, and what happened when they were enforced.
+type trial struct {
+	ready  bool
+	output string
+	change string // describes a request whose decision changed
+}
+
+// tryEnforcing measures requests in m, runs "ready", and enforces the policies.
+func tryEnforcing(t *testing.T, prometheus string, m Mesh, requests []Request) trial {
+	t.Helper()
+	before, metrics := measure(t, m, requests)
+	args := append([]string{"ready", "-f", "-", "--stable-for", "10m"}, metrics.store(t, prometheus)...)
+	out, code := runAuthz(m.YAML(), args...)
+	result := trial{ready: code == 0, output: out}
+	enforced := enforce(m)
+	for i, after := range observe(t, enforced, requests) {
+		if _, _, changed := Changed(before[i], after); changed && isStable(t, requests[i], m, enforced) {
+			result.change = fmt.Sprintf("%s to %s:%d changes from %v to %v: %v", requests[i].Client, requests[i].Target,
+				requests[i].Port, before[i][0], after, requests[i])
+			break
+		}
+	}
+	return result
+}
+
+// enforce follows the last step of the least-privilege guide.
+func enforce(m Mesh) Mesh {
+	for _, o := range m.OfKind("AuthorizationPolicy") {
+		if m.Find(o.ID()) == nil {
+			continue
+		}
+		o = o.Clone()
+		annotations := o.Map("metadata.annotations")
+		delete(annotations, dryRun)
+		m = m.With(o)
+		replaced, _ := annotations["gowaypoint.io/replaces"].(string)
+		for name := range strings.SplitSeq(replaced, ",") {
+			m = m.Without("AuthorizationPolicy/" + name)
+		}
+	}
+	return m
+}
+
+// withDryRun returns m with the policies for which f is true as its only dry-run
+// policies.
+func withDryRun(m Mesh, f func(i int) bool) Mesh {
+	m = enforce(m)
+	for i, o := range m.OfKind("AuthorizationPolicy") {
+		if action := o.Text("spec.action"); f(i) && (action == "ALLOW" || action == "DENY") {
+			o = o.Clone()
+			o.Map("metadata.annotations")[dryRun] = "true"
+			m = m.With(o)
+		}
+	}
+	return m
+}
+
+// TestReady verifies that enforcing random dry-run policies after READY changes
+// the decision for no request that was sent.
+func TestReady(t *testing.T) {
+	prometheus := startPrometheus(t)
+	var counts tally
+	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
+		m := withDryRun(Generate(seed, Options{}), func(i int) bool { return i == 0 || (seed>>i)%2 == 0 })
+		// With few requests, a random policy is often safe.
+		requests := Requests(m, seed, 4+int(seed%3)*15)
+		counts.add(t, m, tryEnforcing(t, prometheus, m, requests))
+	})
+	t.Log(counts.String())
+}
+
+// TestSuggest follows the least-privilege guide. It verifies that READY is right,
+// and that it is the usual result.
+func TestSuggest(t *testing.T) {
+	prometheus := startPrometheus(t)
+	var counts tally
+	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
+		m := withDryRun(Generate(seed, Options{}), func(int) bool { return false })
+		// Most users who follow the guide have few policies yet.
+		for i, o := range m.OfKind("AuthorizationPolicy") {
+			if i >= int(seed%3) {
+				m = m.Without(o.ID())
+			}
+		}
+		requests := identified(t, m, Requests(m, seed, 60))
+		if len(requests) == 0 {
+			return
+		}
+		_, metrics := measure(t, m, requests)
+		calls, code := runAuthz("", append([]string{"observe", "-n", "shop"}, metrics.store(t, prometheus)...)...)
+		if code != 0 {
+			t.Fatalf("observe exited with %d, want 0: %s", code, calls)
+		}
+		out, code := runAuthz(calls, "suggest", "-", "-f", writeMesh(t, m), "--dry-run")
+		if code > 1 {
+			t.Fatalf("suggest exited with %d, want policies: %s", code, out)
+		}
+		for document := range strings.SplitSeq(out, "---\n") {
+			var o Object
+			testutil.NoError(t, yaml.Unmarshal([]byte(document), &o))
+			if o != nil {
+				m = m.With(o)
+			}
+		}
+		counts.add(t, m, tryEnforcing(t, prometheus, m, requests))
+	})
+	t.Log(counts.String())
+	if counts.all >= 50 && counts.ready*10 < counts.all*9 {
+		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, counts.all)
+	}
+}
+
+// TestReadyNeedsEvidence damages the metrics or the input of a mesh that is READY.
+func TestReadyNeedsEvidence(t *testing.T) {
+	prometheus := startPrometheus(t)
+	const front = "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]"
+	policy := func(name, rule, annotation, value string) Object {
+		o := NewObject("AuthorizationPolicy", name, "", "targetRefs: [{kind: Service, name: cart}], rules: [{"+rule+"}]")
+		o.Map("metadata.annotations")[annotation] = value
+		return o
+	}
+	all := Generate(1, Options{})
+	base := append(all.OfKind("ConfigMap", "Deployment"),
+		NewObject("Namespace", "shop", join(ambient, useWaypoint), ""),
+		NewObject("Namespace", "web", ambient, ""),
+		NewObject("Gateway", "shop/waypoint", "",
+			"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]"),
+		NewObject("Service", "shop/cart", "", "selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 8080}]"),
+		policy("shop/new", front+", to: [{operation: {paths: [/a]}}]", dryRun, "true"))
+	replacing := policy("shop/new", front+", to: [{operation: {paths: [/b]}}]", dryRun, "true")
+	replacing.Map("metadata.annotations")["gowaypoint.io/replaces"] = "shop/old"
+	old := func(rule string) Object { return policy("shop/old", rule, dryRun, "false") }
+	requests := []Request{{
+		Client: "Deployment/web/front", Target: "Service/shop/cart", Port: 80, Method: "GET", Host: "cart", Path: "/a",
+	}}
+	for _, c := range []struct {
+		name   string
+		m      Mesh
+		damage func(scrape)
+		want   string
+	}{
+		{"complete", base, nil, `"status": "READY"`},
+		{"widening", base.With(old(front + ", to: [{operation: {methods: [POST]}}]")), nil, `"kind": "opens"`},
+		{"breaking", base.With(replacing), nil, `"kind": "denied"`},
+		{
+			"replacement without the old rule",
+			base.With(replacing).With(old(front + ", to: [{operation: {paths: [/a, /b]}}]")), nil, "its replacement lacks",
+		},
+		{"no identities", base, func(s scrape) {
+			for _, sample := range s {
+				delete(sample.Metric, "source_principal")
+			}
+		}, `"kind": "labels"`},
+		{"failed scrapes", base, func(s scrape) {
+			s.add("shop", "waypoint", model.Metric{"__name__": "up"}, 0)
+		}, "failed to scrape"},
+		{"two clusters", base, func(s scrape) {
+			for _, name := range []model.LabelValue{"east", "west"} {
+				s.add("shop", "waypoint", model.Metric{"__name__": "istio_build", "component": "proxy", "cluster": name}, 1)
+			}
+		}, "2 clusters"},
+		{"no measurement", base, func(s scrape) {
+			maps.DeleteFunc(s, func(series string, _ *model.Sample) bool { return strings.Contains(series, "dry_run") })
+		}, `"kind": "undecided"`},
+	} {
+		_, metrics := measure(t, c.m, requests)
+		if c.damage != nil {
+			c.damage(metrics)
+		}
+		args := append([]string{"ready", "-f", "-", "--stable-for", "10m", "-o", "json"}, metrics.store(t, prometheus)...)
+		out, code := runAuthz(c.m.YAML(), args...)
+		if !strings.Contains(out, c.want) || (code == 0) != (c.name == "complete") {
+			t.Errorf("%s: ready exited with %d, want the text %s in:\n%s", c.name, code, c.want, out)
+		}
+	}
+}
+
+// identified returns the requests except for those that reach a pod in plaintext.
+// No rule on identities can admit these, so "suggest" leaves them out. The result
+// is empty if no request succeeds.
+func identified(t *testing.T, m Mesh, requests []Request) (out []Request) {
+	t.Helper()
+	succeeded := false
+	Run(t, m, func(c *Cluster) {
+		for _, r := range requests {
+			keep, protected := true, false
+			c.onDeliver = func(_ *pod, f flow, o Outcome) {
+				keep = keep && f.identity != ""
+				protected = protected || o.Decision == Allow
+			}
+			for range 8 {
+				c.Send(r)
+			}
+			if keep {
+				out = append(out, r)
+				succeeded = succeeded || protected
+			}
+		}
+	})
+	if !succeeded {
+		return nil
+	}
+	return out
+}
+
+// A tally counts trials. It is safe for concurrent use.
+type tally struct {
+	sync.Mutex
+	all, safe, ready int
+}
+
+// add counts r, and fails the test if READY was wrong for m.
+func (c *tally) add(t *testing.T, m Mesh, r trial) {
+	t.Helper()
+	c.Lock()
+	defer c.Unlock()
+	c.all++
+	switch {
+	case r.ready && r.change != "":
+		t.Errorf("ready exited with 0, but %s\n%s\n%s", r.change, r.output, m.YAML())
+	case r.ready:
+		c.safe++
+		c.ready++
+	case r.change == "":
+		c.safe++
+		t.Logf("enforcing changed nothing, but ready printed:\n%s", r.output)
+	default:
+		t.Logf("not ready, and %s", r.change)
+	}
+}
+
+func (c *tally) String() string {
+	return fmt.Sprintf("%d meshes, %d safe to enforce, %d READY", c.all, c.safe, c.ready)
+}
