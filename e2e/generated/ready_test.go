@@ -96,9 +96,11 @@ func TestSuggest(t *testing.T) {
 	var counts tally
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		m := withDryRun(Generate(seed, Options{}), func(int) bool { return false })
-		// Most users who follow the guide have few policies yet.
+		// Most users who follow the guide have few policies yet. If the target of one
+		// is missing, "suggest" asks for its manifest.
 		for i, o := range m.OfKind("AuthorizationPolicy") {
-			if i >= int(seed%3) {
+			missing := m.Find("ServiceEntry/shop/legacy") == nil && strings.Contains(Mesh{o}.YAML(), "legacy")
+			if i >= int(seed%3) || missing {
 				m = m.Without(o.ID())
 			}
 		}

@@ -301,7 +301,9 @@ func (c *checker) judgeAtPod(call *call) {
 	// A pod's proxy names one of the Services that select it, and it may be wrong.
 	for _, service := range c.Manifests.ServicesOf(w) {
 		if other := c.subject(service.Object); other != s && len(service.Selector) > 0 {
-			other.received = other.received || call.succeeded() && service.Waypoint == nil
+			// The call is no evidence for policies at that Service's waypoint.
+			p := c.waypointOf(service.Object, "", false)
+			other.received = other.received || call.succeeded() && (p == nil || !c.appliedAt(p).pending)
 			c.judgeAtPodOf(other, call, to)
 		}
 	}
