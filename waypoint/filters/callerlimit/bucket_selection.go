@@ -110,20 +110,9 @@ func (p requestGroupingRule) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
 	_, value, _ := p.extractGroupKey(r, 0)
-	if p.groupBy == "header" {
-		value, _ = extension.Unwrap(r).Request.JoinedHeaderValues(p.headerName)
-	}
-	if value == "" || !p.isPerUser() || isCredentialHeader(p.headerName) {
+	// A header's value may be a credential, whatever its name.
+	if value == "" || !p.isPerUser() || p.groupBy == "header" {
 		return caller
 	}
 	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])
-}
-
-// isCredentialHeader reports whether a header probably holds a secret, which
-// must not be logged.
-func isCredentialHeader(header string) bool {
-	return slices.ContainsFunc([]string{
-		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",
-	},
-		func(word string) bool { return strings.Contains(header, word) })
 }

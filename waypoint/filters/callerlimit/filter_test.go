@@ -155,7 +155,7 @@ func TestRejectionNamesClientAndLimit(t *testing.T) {
 	for config, want := range map[string]string{
 		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
 		`{name: users, rate: 1/h, per: "header:x-user"}`: client +
-			` with header x-user "ann" exceeded the rate limit users (1/h per header x-user) of WasmPlugin shop.limits`,
+			` exceeded the rate limit users (1/h per header x-user) of WasmPlugin shop.limits`,
 		`{rate: 1/h, per: "header:x-api-key"}`: client +
 			" exceeded the rate limit limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
 	} {
