@@ -172,6 +172,10 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 		}, false)
 		return
 	}
+	// The file of a kustomization stands for what it includes.
+	if _, file := findKustomization(filepath.Dir(path)); file == filepath.Clean(path) {
+		path = filepath.Dir(path)
+	}
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:

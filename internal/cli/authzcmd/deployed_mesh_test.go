@@ -53,6 +53,7 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 		policyYAML("p", cartSelector+onlyFront))
 	runCommandCases(t, []commandCase{
 		{"overlay adds labels", overlays, "check ." + checkAdmin, exitDenied, "shop/api"},
+		{"overlay is named by its file", withDev, "check prod/kustomization.yaml" + checkAdmin, exitDenied, "shop/api"},
 		{"overlays disagree", withDev, "check ." + checkAdmin, exitError, "with dev:\nALLOW"},
 		{"overlay is chosen", withDev, "check . --variant prod" + checkAdmin, exitDenied, "shop/api"},
 		{"overlay cannot be built", mergeFiles(overlays, map[string]string{
