@@ -151,6 +151,8 @@ func TestReadyNeedsEvidence(t *testing.T) {
 		policy("shop/new", front+", to: [{operation: {paths: [/a]}}]", dryRun, "true"))
 	replacing := policy("shop/new", front+", to: [{operation: {paths: [/b]}}]", dryRun, "true")
 	replacing.Map("metadata.annotations")["gowaypoint.io/replaces"] = "shop/old"
+	unused := NewObject("AuthorizationPolicy", "shop/typo", "", "selector: {matchLabels: {app: crat}}")
+	unused.Map("metadata.annotations")[dryRun] = "true"
 	old := func(rule string) Object { return policy("shop/old", rule, dryRun, "false") }
 	requests := []Request{{
 		Client: "Deployment/web/front", Target: "Service/shop/cart", Port: 80, Method: "GET", Host: "cart", Path: "/a",
@@ -162,6 +164,7 @@ func TestReadyNeedsEvidence(t *testing.T) {
 		want   string
 	}{
 		{"complete", base, nil, `"status": "READY"`},
+		{"complete", base.With(unused), nil, "shop/typo selects no workload"},
 		{"widening", base.With(old(front + ", to: [{operation: {methods: [POST]}}]")), nil, `"kind": "opens"`},
 		{"breaking", base.With(replacing), nil, `"kind": "denied"`},
 		{

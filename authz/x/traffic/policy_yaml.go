@@ -159,7 +159,8 @@ metadata:
 		if i == 0 && p.WaypointIdentity != "" {
 			b.WriteString("  # The waypoint\n")
 		} else if r.Scrape {
-			b.WriteString("  # The metrics port is open to all clients, because its scraper has no identity.\n")
+			b.WriteString("  # The metrics port is open to all clients, because its scraper has no identity.\n" +
+				"  # If the application uses that port too, clients can bypass a waypoint's policies.\n")
 		} else {
 			fmt.Fprintf(b, "  # %s from %s\n", formatRequestCount(r.RequestCount), formatClientCount(len(r.Principals)))
 		}

@@ -162,6 +162,7 @@ func Check(h *CallHistory, o Options) (*Report, error) {
 	c.judgeCalls()
 	c.checkReporters()
 	c.addWidened()
+	c.noteUnusedPolicies()
 	return c.report(), nil
 }
 
@@ -263,6 +264,19 @@ func (c *checker) addUnknownProxies() {
 func (c *checker) note(text string) {
 	if !slices.Contains(c.notes, text) {
 		c.notes = append(c.notes, text)
+	}
+}
+
+// noteUnusedPolicies names the dry-run policies whose selector may have a typo.
+func (c *checker) noteUnusedPolicies() {
+	set := c.Manifests
+	for i := range set.Policies {
+		p := &set.Policies[i].Policy
+		labels := p.Spec.GetSelector().GetMatchLabels()
+		if manifest.IsDryRun(p) && len(labels) > 0 && p.Namespace != set.RootNamespace() &&
+			len(set.Workloads(p.Namespace)) > 0 && len(set.WorkloadsWithLabels(p.Namespace, labels)) == 0 {
+			c.note("Policy " + p.Namespace + "/" + p.Name + " selects no workload in the input.")
+		}
 	}
 }
 
