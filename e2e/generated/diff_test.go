@@ -47,7 +47,7 @@ func TestDiff(t *testing.T) {
 		})
 	})
 	t.Logf("no change: %d, changes: %d, incomplete: %d", codes[0].Load(), codes[1].Load(), codes[2].Load())
-	if n := setting("MESHES", 72) / 3; n >= 24 && (int(codes[0].Load()) < n/5 || int(codes[1].Load()) < n/10) {
+	if n := meshes(3); n >= 24 && (int(codes[0].Load()) < n/5 || int(codes[1].Load()) < n/10) {
 		t.Error("diff rarely gives a definite result, want both exit codes 0 and 1 to be common")
 	}
 }

@@ -37,6 +37,10 @@ func setting(name string, otherwise int) int {
 	return cmp.Or(n, otherwise)
 }
 
+// meshes returns the number of meshes for a test with the given share. The
+// default is the most that CI can check in about a minute.
+func meshes(share int) int { return max(setting("MESHES", 72)/share, 1) }
+
 // forEachSeed runs f in a parallel subtest for each seed, and returns when all
 // have ended. A test whose meshes cost more passes a share above 1, and gets that
 // fraction of them.
@@ -44,7 +48,7 @@ func forEachSeed(t *testing.T, share int, f func(t *testing.T, seed uint64)) {
 	t.Helper()
 	t.Run("seed", func(t *testing.T) {
 		first := setting("SEED", 1)
-		for i := range max(setting("MESHES", 72)/share, 1) {
+		for i := range meshes(share) {
 			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 				t.Parallel()
 				f(t, uint64(first+i))

@@ -40,7 +40,7 @@ func TestProxy(t *testing.T) {
 	var current atomic.Pointer[Cluster]
 	listenAsPods(t, &current)
 	compared := 0
-	for i := range max(setting("MESHES", 72)/12, 1) {
+	for i := range meshes(12) {
 		seed := uint64(setting("SEED", 1) + i)
 		m := Generate(seed, toolOptions(seed))
 		requests := Requests(m, seed, 100)
