@@ -49,8 +49,12 @@ reset() {
 }
 `
 
-// statesYAML has two waypoints for the Service cart, and one that can be shared.
-func statesYAML() string {
+// statesYAML returns two waypoints for the Service cart, and one that can be shared.
+func (s *meshTest) statesYAML() string {
+	labels := "{}"
+	if s.release != "" {
+		labels = "{istio.io/rev: " + s.revision + "}"
+	}
 	yaml := `
 {apiVersion: v1, kind: Namespace, metadata: {name: infra, labels: {istio.io/dataplane-mode: ambient}}}
 ---
@@ -78,7 +82,8 @@ subjects: [{kind: User, name: dev}]
 		yaml += `---
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
-metadata: {name: ` + name + `, annotations: {sidecar.istio.io/proxyImage: "` + WaypointImage + `"}}
+metadata: {name: ` + name + `, labels: ` + labels + `,
+  annotations: {sidecar.istio.io/proxyImage: "` + WaypointImage + `"}}
 spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
 `
 	}
@@ -222,7 +227,7 @@ var commandStates = []meshState{
 // testStates compares the exit code of a command in each state with what a
 // client gets.
 func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
-	s.applyManifests(ctx, t, statesYAML())
+	s.applyManifests(ctx, t, s.statesYAML())
 	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace states infra --wait=false") })
 	shell := func(t *testing.T, script string) {
 		t.Helper()
