@@ -116,6 +116,15 @@ func commandsInPage(text string) (lines []string) {
 // that the demo prints.
 func startDemo(t *testing.T, args []string) string {
 	t.Helper()
+	out := startCommand(t, args...)
+	out.waitFor(t, "  listen   ")
+	_, after, _ := strings.Cut(out.String(), "  listen   ")
+	return strings.Fields(after)[0]
+}
+
+// startCommand runs a command until the test ends, and returns its output.
+func startCommand(t *testing.T, args ...string) *syncBuffer {
+	t.Helper()
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &syncBuffer{}
@@ -131,9 +140,7 @@ func startDemo(t *testing.T, args []string) string {
 			t.Errorf("waypoint %s: exit code %d\n%s", strings.Join(args, " "), code, out)
 		}
 	})
-	out.waitFor(t, "  listen   ")
-	_, after, _ := strings.Cut(out.String(), "  listen   ")
-	return strings.Fields(after)[0]
+	return out
 }
 
 func checkHTTPStatus(t *testing.T, method, url, want string) {

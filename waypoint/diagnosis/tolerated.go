@@ -109,6 +109,7 @@ func (l *Log) Problems() (list []problems.Problem) {
 			Error:         g.Reason,
 			AffectedScope: g.Service,
 			TrafficImpact: problems.ServesAll,
+			Expires:       g.LastFailureAt.Add(failOpenExpiry),
 		})
 	}
 	return list

@@ -182,7 +182,7 @@ func (r *handshakeFailures) toProblems(reason string) []Problem {
 	}
 	return []Problem{{
 		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), AffectedScope: "client " + r.lastClient,
-		TrafficImpact: ServesNone, Since: r.firstAt,
+		TrafficImpact: ServesNone, Since: r.firstAt, Expires: r.lastAt.Add(handshakeFailureTTL),
 		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
 			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
 	}}

@@ -84,6 +84,9 @@ type Problem struct {
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [Tracker] fills it in.
 	Since time.Time `json:"since"`
+	// Expires is when the source stops reporting the problem unless it recurs.
+	// It is zero if the source always knows when the problem is resolved.
+	Expires time.Time `json:"-"`
 	// ReportAfter is the time at which the condition becomes a problem if it
 	// persists. It is not reported before then. The zero value means
 	// immediately.
@@ -109,7 +112,8 @@ type Tracker struct {
 
 	mu             sync.Mutex
 	firstSeen      map[problemKey]time.Time
-	loggedProblems map[problemKey]bool // keys have no affects
+	loggedProblems map[problemKey]bool    // keys have no affects
+	expires        map[Category]time.Time // the earliest expiry of each kind at the last poll
 }
 
 // A problemKey identifies a [Problem], so that it is recognized when a later
@@ -200,10 +204,17 @@ func (l *Tracker) logChanges(all []Problem) {
 		if !last[id.kind] {
 			last[id.kind] = true // log each kind only once
 			prefix := "resolved: "
-			if id.kind == FailingOpen {
+			if at, ok := l.expires[id.kind]; ok && !time.Now().Before(at) {
 				prefix = "not seen recently: " // the requests may only have stopped
 			}
 			l.log.Info(prefix+logMessagesByKind[id.kind], "problem", string(id.kind))
+		}
+	}
+	l.expires = map[Category]time.Time{}
+	for i := range all {
+		p := &all[i]
+		if at, ok := l.expires[p.Kind]; !p.Expires.IsZero() && (!ok || p.Expires.Before(at)) {
+			l.expires[p.Kind] = p.Expires
 		}
 	}
 	l.loggedProblems = map[problemKey]bool{}

@@ -74,7 +74,7 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 			Kind: problems.ServiceDown, Reason: key.description +
 				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
 			AffectedScope: "cluster " + key.cluster,
-			TrafficImpact: problems.ServesAll, Since: o.startedAt,
+			TrafficImpact: problems.ServesAll, Since: o.startedAt, Expires: o.lastFailure.Add(outageExpiry),
 			Hint: "Check that the service is running and that the configured port is correct.",
 		}
 		if o.failsClosed {

@@ -18,6 +18,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
 // TestCheckRequestAttributes verifies that the optional attributes of a request
@@ -121,12 +122,17 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 		{"grpc", ``, `{"status":{"code":13},"error_response":{}}`, false, "cx_closed error total"},
 		{"closed", ``, ``, false, "cx_closed error total"},
 		{"closed", `,"failure_mode_allow":true`, ``, true, "error failure_mode_allowed total"},
+		{
+			"grpc", `,"failure_mode_allow":true`, `{"status":{"code":13},"error_response":{}}`, true,
+			"error failure_mode_allowed total",
+		},
 		{"grpc", `,"failure_mode_allow":true`, `{"status":{"code":7}}`, false, "cx_closed denied total"},
 		{"grpc", `,"shadow_mode":true`, `{"status":{"code":7}}`, true, "denied total"},
 		{"closed", `,"shadow_mode":true`, ``, true, "error total"},
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
+		w.deps.ExternalServiceOutages = &callout.OutageTracker{}
 		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+
 				c.cluster+
@@ -135,6 +141,9 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 		f.Connect(conn)
 		if passes := conn.PendingExtAuthzChecks[0].CallService(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
+		}
+		if strings.Contains(c.counted, "failure_mode_allowed") && len(w.deps.ExternalServiceOutages.Problems()) != 1 {
+			t.Errorf("%s%s %s: no problem is reported, want service_down", c.cluster, c.config, c.response)
 		}
 		var got []string
 		for _, name := range []string{

@@ -190,9 +190,11 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 			!strings.Contains(a.Reason(), "service") {
 			t.Errorf("%s %s: the record says %+v", c.cluster, c.response, a)
 		}
-		if got := w.grpcFilter(c.cluster,
-			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != c.passesOpen {
-			t.Errorf("%s %s: with failure_mode_allow it passes: %v", c.cluster, c.response, got)
+		x = New("GET", "/")
+		passes := w.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(x) == filter.Continue
+		if reported := x.Record.Tolerated != nil; passes != c.passesOpen || reported != passes {
+			t.Errorf("%s %s with failure_mode_allow: passes = %t, reported as failing open = %t; want both %t",
+				c.cluster, c.response, passes, reported, c.passesOpen)
 		}
 	}
 }

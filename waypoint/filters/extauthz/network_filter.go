@@ -97,7 +97,12 @@ func (f *networkFilter) authorize(
 	if errors.Is(err, context.Canceled) {
 		return &filter.Denial{} // the client has disconnected
 	}
-	f.recordCallResult(f.service.Cluster, err)
+	// A connection that fails open is visible only as an outage.
+	outage := err
+	if err == nil && f.failOpen && a.GetStatus().GetCode() != 0 && a.GetErrorResponse() != nil {
+		outage = errors.New("it returned an error response")
+	}
+	f.recordCallResult(f.service.Cluster, outage)
 	details, reason, errText, cause := "", "", "", failures.Unknown
 	switch {
 	case err == nil && a.GetStatus().GetCode() == 0:

@@ -337,3 +337,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		c.sendToProcessorAndApplyReply(dirResponse, x.Response)
 	}
 }
+
+// Finish implements [filter.RequestEndObserver]. It reports a failure during a
+// streamed body, whose goroutine cannot use x.
+func (f *httpFilter) Finish(x *filter.Exchange) {
+	if c, ok := x.FilterPrivateData(f).(*processorSession); ok {
+		c.recordFailOpen(x)
+	}
+}

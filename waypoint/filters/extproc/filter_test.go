@@ -182,6 +182,10 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 			if status == 0 {
 				body = forwardedBody(x)
 			}
+			f.(filter.RequestEndObserver).Finish(x)
+			if got, want := x.Record.Tolerated, strings.HasSuffix(c.name, "passed over"); (got != nil) != want {
+				t.Errorf("the record has the tolerated failure %+v; want one: %t", got, want)
+			}
 			GetFakeCallbacks(x).EndRequest()
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,

@@ -84,12 +84,17 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 		if r := c.replyForError(err, bodyLost); r != nil {
 			return c.exchange.SendLocalReply(*r)
 		}
-		if c.failedOpen.Load() {
-			c.exchange.RecordFailOpen(failures.FilterFailed,
-				"the external processor "+c.clusterName()+" failed: "+err.Error())
-		}
+		c.recordFailOpen(c.exchange)
 	}
 	return filter.Continue
+}
+
+// recordFailOpen reports to x if the request has continued without the
+// processor.
+func (c *processorSession) recordFailOpen(x *filter.Exchange) {
+	if err := c.failedOpen.Load(); err != nil {
+		x.RecordFailOpen(failures.FilterFailed, "the external processor "+c.clusterName()+" failed: "+(*err).Error())
+	}
 }
 
 // saveMetadataForProcessor takes a snapshot of the dynamic metadata and

@@ -57,7 +57,7 @@ type processorSession struct {
 	metadataContext             [2]*corev3.Metadata
 	attributesToSendByDirection [2]map[string]*structpb.Struct
 
-	failedOpen atomic.Bool // the request continues without the processor
+	failedOpen atomic.Pointer[error] // why the request continues without the processor
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
@@ -526,7 +526,7 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 	}
 	if open {
 		c.parentFilter.incCounter("failure_mode_allowed")
-		c.failedOpen.Store(true)
+		c.failedOpen.Store(new(err))
 		return nil
 	}
 	c.parentFilter.incCounter("immediate_responses_sent")

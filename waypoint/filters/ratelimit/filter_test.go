@@ -306,8 +306,9 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 	w := newFixture(t)
 	w.service.mutateUnderLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
 	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
-		if r, _ := runFilter(w.buildFilter(to, ""), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
-			t.Errorf("%s: %+v", to, r)
+		x := w.newRequest(perUserLimits, "x-user: joe")
+		if r, _ := runFilter(w.buildFilter(to, ""), x); r != nil || x.Record.Tolerated == nil {
+			t.Errorf("%s: reply %+v, tolerated failure %+v; want only the latter", to, r, x.Record.Tolerated)
 		}
 		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`),
 			w.newRequest(perUserLimits, "x-user: joe"))

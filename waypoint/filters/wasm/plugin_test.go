@@ -273,6 +273,9 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
 	f.Finish(x)
+	if got := x.Record.Tolerated; got == nil || !got.FailedOpen || !strings.Contains(got.Said, "Wasm plugin") {
+		t.Errorf("after a trap with FAIL_OPEN, the record has %+v; want the plugin's failure", got)
+	}
 }
 
 func TestInvalidPluginIsRejected(t *testing.T) {

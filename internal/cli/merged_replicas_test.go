@@ -1,0 +1,89 @@
+//go:build unix
+
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// startReplicas starts a demo for each of the pods a and b, and returns their
+// traffic URLs and a --kubectl flag that forwards to their admin ports. A third
+// pod, c, runs a proxy without /recent.
+func startReplicas(t *testing.T) (traffic []string, kubectl string) {
+	t.Helper()
+	envoy := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(envoy.Close)
+	adminURLs := map[string]string{"c": envoy.URL}
+	for _, pod := range []string{"a", "b"} {
+		out := startCommand(t, "demo", "--listen", "127.0.0.1:0")
+		traffic = append(traffic, awaitURL(t, out, "  listen   "))
+		adminURLs[pod] = awaitURL(t, out, "top --admin ")
+	}
+	script, pods := "case \"$*\" in\n*--watch*) exec sleep 600 ;;\n", []string{}
+	for pod, url := range adminURLs {
+		script += fmt.Sprintf("*pod/%s*) echo 'Forwarding from %s -> 15000'; exec sleep 600 ;;\n", pod,
+			strings.Trim(strings.TrimPrefix(url, "http:"), "/"))
+		pods = append(pods, fmt.Sprintf(`{"metadata": {"name": %q, "uid": %[1]q, "labels": {%q: "waypoint"}},
+			"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}],
+			"containerStatuses": [{"name": "istio-proxy", "state": {"running": {}}}]}}`, pod, replicas.GatewayLabel))
+	}
+	script += `*) echo '{"items": [` + strings.Join(pods, ",") + "]}' ;; esac"
+	path := filepath.Join(t.TempDir(), "kubectl")
+	testutil.NoError(t, os.WriteFile(path, []byte(script), 0o600))
+	return traffic, "--kubectl=sh," + path
+}
+
+// awaitURL returns the URL that a command prints after label.
+func awaitURL(t *testing.T, out *syncBuffer, label string) string {
+	t.Helper()
+	out.waitFor(t, label)
+	_, after, _ := strings.Cut(out.String(), label)
+	return strings.Fields(after)[0]
+}
+
+func TestRecentRequestsOfReplicasAreMerged(t *testing.T) {
+	traffic, kubectl := startReplicas(t)
+	for i := range 4 {
+		checkHTTPStatus(t, "POST", fmt.Sprintf("%s/order%d", traffic[i%2], i), "403")
+		// The proxy records a request after it has responded.
+		testutil.Eventually(t, "tap shows the request", func() error {
+			out, _ := runCommand(t, "tap", "-n", "shop", "--last", "1", kubectl)
+			if !strings.Contains(out, fmt.Sprint("/order", i)) {
+				return fmt.Errorf("tap printed %q", out)
+			}
+			return nil
+		})
+	}
+
+	out, code := runCommand(t, "tap", "-n", "shop", "--last", "3", kubectl)
+	paths := strings.Join(regexp.MustCompile(`/order\d`).FindAllString(out, -1), " ")
+	if want := "/order1 /order2 /order3"; code != 0 || paths != want || !strings.Contains(out, "2 of 3") {
+		t.Errorf("tap --last 3: exit code %d, output %q; want 0, %s, and 2 of 3 replicas", code, out, want)
+	}
+
+	dashboard := awaitURL(t, startCommand(t, "dashboard", "-n", "shop", "--listen", "127.0.0.1:0", kubectl),
+		"Dashboard: ")
+	body, err := replicas.Fetch(t.Context(), dashboard+"recent")
+	testutil.NoError(t, err)
+	var recent admin.RecentResponse
+	testutil.NoError(t, json.Unmarshal(body, &recent))
+	var got []string
+	for _, r := range recent.Requests {
+		got = append(got, r.Pod+r.Path)
+	}
+	if want := "b/order3 a/order2 b/order1 a/order0"; strings.Join(got, " ") != want {
+		t.Errorf("the dashboard's /recent has %q, want %s", got, want)
+	}
+}
