@@ -181,7 +181,7 @@ func newExtension[C any](name string, configure func(C) (*Instance, error)) Exte
 			d := json.NewDecoder(bytes.NewReader(config))
 			d.DisallowUnknownFields()
 			if err := d.Decode(&c); err != nil {
-				return nil, fmt.Errorf("pluginConfig: %w", err)
+				return nil, decodeError(err)
 			}
 			if _, err := d.Token(); !errors.Is(err, io.EOF) {
 				return nil, errors.New("pluginConfig: unexpected data after the JSON value")
@@ -272,4 +272,17 @@ type ContextKey struct{}
 func Of(r *http.Request) *Request {
 	q, _ := r.Context().Value(ContextKey{}).(*Request)
 	return q
+}
+
+// decodeError rewords an error from decoding a pluginConfig for its author, who
+// wrote YAML and does not know the Go types.
+func decodeError(err error) error {
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		return fmt.Errorf("pluginConfig: %s: got a value of type %s, expected %s", wrong.Field, wrong.Value,
+			wrong.Type.Kind())
+	}
+	if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
+		return errors.New("pluginConfig: unknown field " + field)
+	}
+	return fmt.Errorf("pluginConfig: %w", err)
 }
