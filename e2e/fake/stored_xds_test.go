@@ -30,7 +30,8 @@ func TestStoredXDSIsSupported(t *testing.T) {
 		t.Run(release, func(t *testing.T) {
 			compressed := testutil.Must(os.ReadFile(storedXDSPath(release)))
 			var stored storedXDS
-			testutil.NoError(t, json.NewDecoder(testutil.Must(gzip.NewReader(bytes.NewReader(compressed)))).Decode(&stored))
+			text := testutil.Must(gzip.NewReader(bytes.NewReader(compressed)))
+			testutil.NoError(t, json.NewDecoder(text).Decode(&stored))
 			var resources config.Resources
 			for url, byName := range stored {
 				for name, wire := range byName {

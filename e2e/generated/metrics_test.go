@@ -166,11 +166,13 @@ func startPrometheus(t *testing.T) string {
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has killed it
 	url := "http://" + address
-	fake.Eventually(t, "waiting for Prometheus", func() error { return statusError(http.Get(url + "/-/ready")) })
+	fake.Eventually(t, "waiting for Prometheus", func() error { return call(http.MethodGet, url+"/-/ready", nil) })
 	return url
 }
 
-func statusError(r *http.Response, err error) error {
+// call sends a request, and returns an error unless it succeeds.
+func call(method, url string, body io.Reader) error {
+	r, err := http.DefaultClient.Do(testutil.Must(http.NewRequest(method, url, body)))
 	if err != nil {
 		return err
 	}
@@ -205,6 +207,6 @@ func (s scrape) store(t *testing.T, url string) []string {
 		request.Timeseries = append(request.Timeseries, series)
 	}
 	body := bytes.NewReader(s2.EncodeSnappy(nil, testutil.Must(request.Marshal())))
-	testutil.NoError(t, statusError(http.Post(url+"/api/v1/write", "application/x-protobuf", body)))
+	testutil.NoError(t, call(http.MethodPost, url+"/api/v1/write", body))
 	return []string{"--prometheus", url, "--selector", "run=" + string(run), "--since", "20m", "--step", "5m"}
 }
