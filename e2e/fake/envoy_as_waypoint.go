@@ -137,11 +137,29 @@ func (m *Mesh) catchUpEnvoy() {
 // syncResources sends gowaypoint's current resources to Envoy and waits until
 // Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
+	e.refreshDump()
 	e.synced = e.mesh.Waypoint.CompiledConfig().Version
 	all, err := e.resourcesForPlainEnvoy()
 	testutil.NoError(e.mesh.T, err)
 	testutil.NoError(e.mesh.T, e.controlPlane.ReplaceResources(all))
 	e.waitForACKs()
+	if e.synced != e.mesh.Waypoint.CompiledConfig().Version { // the snapshot mixes two versions
+		earlier := e.snapshots[:len(e.snapshots)-1]
+		e.snapshots = nil
+		e.syncResources()
+		e.snapshots = slices.Concat(earlier, e.snapshots)
+	}
+}
+
+// refreshDump reads the dump of the last snapshot again, because Envoy
+// acknowledges a listener before it is active.
+func (e *realEnvoy) refreshDump() {
+	if len(e.snapshots) == 0 {
+		return
+	}
+	dump, err := e.process.AdminRequest(context.Background(), http.MethodGet, "/config_dump?include_eds")
+	testutil.NoError(e.mesh.T, err)
+	e.snapshots[len(e.snapshots)-1].envoyDump = dump
 }
 
 // waitForACKs waits until Envoy has accepted or rejected the configuration, and

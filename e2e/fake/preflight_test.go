@@ -55,6 +55,7 @@ func runFixtureWithPreflight(t *testing.T, path string) {
 	testutil.NoError(t, err)
 	reported := map[string]bool{} // by host; "" is all services
 	anyFailure := false
+	m.envoy.refreshDump()
 	for _, s := range m.envoy.snapshots {
 		dump, err := preflight.ReadConfigDump(bytes.NewReader(s.envoyDump))
 		testutil.NoError(t, err)
