@@ -25,9 +25,8 @@ import (
 )
 
 // overloadMaxMemoryBytes is the maximum anonymous memory, in bytes, that the
-// proxy may use with GOMEMLIMIT=64MiB under any load. It is 95% of the limit.
-// Stalled uploads come closest, with up to 93%.
-const overloadMaxMemoryBytes = 64 << 20 * 95 / 100
+// proxy may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
+const overloadMaxMemoryBytes = 64 << 20 * 9 / 10
 
 // TestOverloadStaysWithinMemoryLimit overloads a proxy that has 64 MiB. One
 // client exhausts each source of memory use that docs/concepts/memory.md lists.
