@@ -17,7 +17,7 @@ import (
 
 const dryRun = "istio.io/dry-run"
 
-// A trial holds what "waypoint authz ready" said about a mesh with dry-run
+// A trial holds the output of "waypoint authz ready" for a mesh with dry-run
 // policies, and what happened when they were enforced.
 type trial struct {
 	ready  bool

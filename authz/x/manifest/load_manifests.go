@@ -172,7 +172,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 		}, false)
 		return
 	}
-	// The file of a kustomization stands for what it includes.
+	// For a kustomization file, read its directory.
 	if _, file := findKustomization(filepath.Dir(path)); file == filepath.Clean(path) {
 		path = filepath.Dir(path)
 	}
