@@ -58,7 +58,9 @@ for target in "${chosen[@]}"; do
 		# Run the failing input ten times, with the fuzzer's limit of 10 s per run.
 		# If no input was saved, run every known input once.
 		input=$(sed -n 's|^ *Failing input written to .*/||p' "$output" | tail -n 1)
-		again=(go test "./$dir" -run="^$name\$/$input" -count=$([ -n "$input" ] && echo 10 || echo 1) -failfast -timeout=100s)
+		count=1
+		[ -z "$input" ] || count=10
+		again=(go test "./$dir" -run="^$name\$/$input" -count="$count" -failfast -timeout=100s)
 		echo
 		echo "The fuzzer failed. Trying to reproduce it: ${again[*]}"
 		if ! "${again[@]}" -exec "$bounded"; then

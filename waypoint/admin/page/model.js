@@ -111,7 +111,11 @@ export function policyRates({now, before, seconds}) {
 export function quantile(durations, fraction) {
   const buckets = [...durations || []].sort((a, b) => a[0] - b[0]);
   let remaining = buckets.reduce((sum, [, count]) => sum + count, 0) * fraction;
-  if (remaining > 0) for (const [micros, count] of buckets) if ((remaining -= count) <= 0) return micros;
+  if (remaining <= 0) return undefined;
+  for (const [micros, count] of buckets) {
+    remaining -= count;
+    if (remaining <= 0) return micros;
+  }
   return undefined;
 }
 

@@ -78,7 +78,8 @@ function updateProblem(details, p) {
   shownProblems.set(details, p);
   const tone = !p.active || p.kind === 'application' ? 'idle' : p.kind === 'denial' || p.kind === 'retried' ? 'warn' : 'bad';
   setAttributes(details, {class: tone});
-  const state = p.rate ? `${formatRate(p.rate)}/s` : p.since ? 'ongoing' : isFinite(p.age) ? `seen ${formatAge(p.age)}` : 'seen earlier';
+  const seen = Number.isFinite(p.age) ? `seen ${formatAge(p.age)}` : 'seen earlier';
+  const state = p.rate ? `${formatRate(p.rate)}/s` : p.since ? 'ongoing' : seen;
   setText(find(details, 'summary b'), state, `badge ${tone}`);
   setText(find(details, '.title'), p.title);
   setText(find(details, '.scope'), p.services.length === 1 ? shortHost(p.services[0]) : p.services.length ? plural(p.services.length, 'service') : '');

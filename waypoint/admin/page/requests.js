@@ -84,7 +84,8 @@ function addLiveRow(r) {
 
 /** Streams requests until the view changes. */
 async function streamLive() {
-  const current = stream = new AbortController(), status = byId('tap');
+  const current = new AbortController(), status = byId('tap');
+  stream = current;
   try {
     const response = await fetch(`tap?${filterQuery()}`, {signal: current.signal});
     if (!response.ok || !response.body) throw new Error((await response.text()).trim());
@@ -124,7 +125,9 @@ export function applyView() {
   if (wanted === appliedView) return;
   appliedView = wanted;
   for (const name of filterNames) field(name).value = view.get(name);
-  [...byId('sources').children].forEach((b, i) => setAttributes(b, {'aria-pressed': String(Boolean(i) === isLive())}));
+  [...byId('sources').children].forEach((b, i) => {
+    setAttributes(b, {'aria-pressed': String(Boolean(i) === isLive())});
+  });
   paused = false;
   maxRows = pageRows;
   recent = [];

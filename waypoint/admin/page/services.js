@@ -45,7 +45,7 @@ function statusOf(s, {interval: {now}, traffic, stale}) {
   if (retried && isActive(now, 'retried', retried)) return {rank: 3, text: '! retrying', className: 'warn'};
   // Without requests, nothing shows that the cause is gone.
   const age = Math.min(ageOf(now, failure?.last), ageOf(now, failedOpen?.last));
-  if (isFinite(age) && !t?.requests) return {rank: 4, text: `? failed ${formatAge(age)}`, className: 'idle'};
+  if (Number.isFinite(age) && !t?.requests) return {rank: 4, text: `? failed ${formatAge(age)}`, className: 'idle'};
   return {rank: 5, text: '✓ ready', className: 'good'};
 }
 
@@ -84,7 +84,9 @@ function updateRow(tr, {service, status, requests, errors, attemptErrors, denied
     [formatRate(denied), denied ? 'warn' : ''], ...[p50, p99].map(micros => [micros === undefined ? '–' : formatDuration(micros)]),
     [`${service.healthy} of ${service.endpoints}`],
   ];
-  tr.querySelectorAll('.value').forEach((value, i) => setText(value, stale && i ? '–' : cells[i][0], `value ${cells[i][1] || ''}`));
+  tr.querySelectorAll('.value').forEach((value, i) => {
+    setText(value, stale && i ? '–' : cells[i][0], `value ${cells[i][1] || ''}`);
+  });
   setText(find(tr, '.note'), attemptErrors ? `${formatPercent(attemptErrors)} before retries` : '');
   for (const name of Object.keys(metrics)) updateSparkline(find(tr, `svg.${name}`), history, service.host, name);
 }
@@ -142,7 +144,9 @@ function describeEndpoint(e) {
 /** @param {HTMLElement} tr @param {Service} s @param {Data} data */
 function updateDetails(tr, s, data) {
   const {interval, edges, history} = data;
-  Object.keys(metrics).forEach((name, i) => updateChart(find(tr, '.charts').children[i], history, s.host, name));
+  Object.keys(metrics).forEach((name, i) => {
+    updateChart(find(tr, '.charts').children[i], history, s.host, name);
+  });
   const changes = history.services?.[s.host]?.changes || [];
   setText(find(tr, '.changes'), !history.services?.[s.host] ? 'This Service has had no requests in the last 15 minutes.'
     : changes.length ? `Dashed lines mark changes to this Service's configuration or endpoints, most recently at ${formatTime(changes[changes.length - 1])}. Dotted lines mark other changes.`

@@ -20,7 +20,7 @@ const maxConfigParts = 60;
 
 /** @param {Certificate[]} certificates @returns {Fact} */
 function certificateFact(certificates) {
-  const id = 'certificate', expiries = certificates.map(c => Date.parse(c.expiration_time)).filter(time => !isNaN(time));
+  const id = 'certificate', expiries = certificates.map(c => Date.parse(c.expiration_time)).filter(time => !Number.isNaN(time));
   const hours = (Math.min(...expiries) - Date.now()) / 36e5;
   if (!expiries.length) return {id, sign: '✕', text: 'no certificate'};
   if (hours < 0) return {id, sign: '✕', text: 'certificate has expired'};
