@@ -34,16 +34,18 @@ endef
 BIN := bin
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/gowaypoint
 GOLANGCI_VERSION := v2.15.0
+GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
 .PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab soak \
-	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz lint outdated image release clean
+	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz \
+	lint lint-go lint-js lint-links lint-shell vulncheck outdated image release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-install-deps: ## Install the Debian packages that e2e, lab, release and bench need (requires root)
+install-deps: ## Install the Debian packages that lint, e2e, lab, release and bench need (requires root)
 	.ci/install
 
 env: ## Print the Go flags for a shell: eval "$(make -s env)"
@@ -185,7 +187,9 @@ TAGS_e2e := --build-tags $(TAG),lab,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 
-lint: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ## Lint all modules; MODULES=. selects one
+lint: lint-shell lint-js lint-go ## Run all of the lint targets below
+
+lint-go: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ## Lint all Go modules; MODULES=. selects one
 	test -z "$$($$(go env GOROOT)/bin/gofmt -l $$(git ls-files '*.go'))"
 	@# With an empty cache, the linter would spend much of its time collecting garbage.
 	$(foreach module,$(MODULES),cd $(CURDIR)/$(module) && GOGC=400 GOMEMLIMIT=6GiB $< run --config $(CURDIR)/.golangci.yaml $(TAGS_$(module)) ./...$(newline))
@@ -195,6 +199,31 @@ lint: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ##
 # cannot check a module that requires a newer Go than its own.
 $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint:
 	GOBIN=$(dir $@) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
+
+lint-links: ## Check the doc links in the Go comments of all modules
+	go run ./internal/doclinks
+
+lint-shell: ## Run ShellCheck on all shell scripts (requires shellcheck)
+	shellcheck $$({ git ls-files '*.sh'; git grep -lE '^#!.*\b(ba)?sh\b' -- ':!*.go' ':!*.md'; } | sort -u)
+
+UI_SCRIPTS := waypoint/admin/page/*.js
+# The directory is named after the lock file's contents, so that a new version
+# of a tool is installed when it is first needed.
+JS_TOOLS := $(CACHE)/js-$(shell git hash-object .ci/js/package-lock.json)
+
+lint-js: $(JS_TOOLS)/installed ## Type-check and lint the admin UI (requires npm)
+	$(JS_TOOLS)/node_modules/.bin/tsc --noEmit --allowJs --checkJs --strict --target es2023 --module es2022 --lib es2023,dom $(UI_SCRIPTS)
+	$(JS_TOOLS)/node_modules/.bin/biome lint --error-on-warnings $(UI_SCRIPTS)
+
+$(JS_TOOLS)/installed:
+	mkdir -p $(JS_TOOLS)
+	cp .ci/js/package.json .ci/js/package-lock.json $(JS_TOOLS)
+	cd $(JS_TOOLS) && npm ci --include=dev --ignore-scripts --no-audit --no-fund
+	touch $@
+
+# Only the root module is checked, because the others are not shipped.
+vulncheck: ## List known vulnerabilities in code that the product calls (requires internet access)
+	go run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) ./...
 
 outdated: ## List newer versions of Go, modules, Envoy and tools
 	@e2e/outdated.sh

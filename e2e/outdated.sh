@@ -28,6 +28,16 @@ for path in k8s.io/kubernetes go.etcd.io/etcd/server/v3; do
 done
 lint=github.com/golangci/golangci-lint/v2
 row $lint "$(pinned Makefile '^GOLANGCI_VERSION := (.*)')" "$(cd e2e && go list -m -f '{{.Version}}' $lint@latest)"
+vuln=golang.org/x/vuln
+row $vuln "$(pinned Makefile '^GOVULNCHECK_VERSION := (.*)')" "$(cd e2e && go list -m -f '{{.Version}}' $vuln@latest)"
+
+if command -v npm >/dev/null; then
+	for tool in typescript @biomejs/biome; do
+		row $tool "$(pinned .ci/js/package.json ".*${tool##*/}\": \"(.*)\".*")" "$(npm view $tool version)"
+	done
+else
+	echo "TypeScript and Biome: skipped because npm is not installed"
+fi
 
 if command -v pip3 >/dev/null; then
 	row "Envoy" "$(pinned e2e/internal/envoy/download_binary.go '^const Version = "(.*)"')" \
