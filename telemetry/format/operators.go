@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -244,7 +245,7 @@ var stringOperatorsByName = map[string]stringGetter{
 	"UPSTREAM_HOST_NAME":   func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamHost) },
 	"UPSTREAM_CLUSTER_RAW": func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamCluster) },
 	"UPSTREAM_CLUSTER": func(r *record) (string, bool) {
-		return presentIfNonEmpty(firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
+		return presentIfNonEmpty(cmp.Or(r.UpstreamClusterAlt, r.UpstreamCluster))
 	},
 	"UPSTREAM_LOCAL_ADDRESS":   func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamLocal()) },
 	"UPSTREAM_REMOTE_ADDRESS":  func(r *record) (string, bool) { return presentIfNonEmpty(r.UpstreamRemote()) },
@@ -516,17 +517,10 @@ func appendUpstreamConnIDs(dst []byte, r *record) ([]byte, valueKind) {
 	return dst[:len(dst)-1], kindString
 }
 
-func firstNonEmpty(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
-}
-
 func compilePath(p formatToken, _ Options) (operator, error) {
 	query, source, _ := strings.Cut(p.arg, ":")
 	source, _, _ = strings.Cut(source, ":") // Envoy ignores the rest
-	query, source = firstNonEmpty(query, "WQ"), firstNonEmpty(source, "ORIG_OR_PATH")
+	query, source = cmp.Or(query, "WQ"), cmp.Or(source, "ORIG_OR_PATH")
 	if query != "WQ" && query != "NQ" {
 		return nil, fmt.Errorf("invalid argument %q: expected WQ or NQ", query)
 	}

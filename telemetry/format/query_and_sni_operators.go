@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -156,9 +157,9 @@ func compileRequestedServerName(p formatToken, _ Options) (operator, error) {
 	case "", "SNI_ONLY":
 		return stringOperator(sanitizedSNI), nil
 	case "SNI_FIRST":
-		return stringOperator(func(r *record) string { return firstNonEmpty(sanitizedSNI(r), host(r)) }), nil
+		return stringOperator(func(r *record) string { return cmp.Or(sanitizedSNI(r), host(r)) }), nil
 	case "HOST_FIRST":
-		return stringOperator(func(r *record) string { return firstNonEmpty(host(r), sanitizedSNI(r)) }), nil
+		return stringOperator(func(r *record) string { return cmp.Or(host(r), sanitizedSNI(r)) }), nil
 	}
 	return nil, fmt.Errorf("invalid argument %q: expected SNI_ONLY, SNI_FIRST or HOST_FIRST", p.arg)
 }

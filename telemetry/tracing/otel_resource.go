@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -27,7 +28,7 @@ func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.
 	}
 	if isTrueOrUnset(c.GetSetServiceNameResourceAttribute()) {
 		// Envoy's default.
-		attributes["service.name"] = firstNonEmpty(c.GetServiceName(), "unknown_service:envoy")
+		attributes["service.name"] = cmp.Or(c.GetServiceName(), "unknown_service:envoy")
 	}
 	for _, d := range c.GetResourceDetectors() {
 		detect := lookupResourceDetector(d)

@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -72,7 +73,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	}
 	if r.UpstreamCluster != "" {
 		add("upstream_cluster", r.UpstreamCluster)
-		add("upstream_cluster.name", firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
+		add("upstream_cluster.name", cmp.Or(r.UpstreamClusterAlt, r.UpstreamCluster))
 	}
 	add("http.status_code", strconv.Itoa(r.ResponseCode))
 	add("response_size", strconv.FormatUint(r.BytesSent, 10))
@@ -151,7 +152,7 @@ func setTag(tags []spanTag, t spanTag) []spanTag {
 // path before any rewrite, if that is not empty, and truncates the path to
 // max_path_tag_length.
 func (t *Tracer) urlTagValue(r *telemetry.Record, originalPath string) string {
-	path := firstNonEmpty(originalPath, r.Path)
+	path := cmp.Or(originalPath, r.Path)
 	if len(path) > t.maxPathTagLength {
 		path = path[:t.maxPathTagLength]
 	}
@@ -163,11 +164,4 @@ func directPeerAddress(r *telemetry.Record) netip.AddrPort {
 		return r.DownstreamDirectRemote
 	}
 	return r.DownstreamRemote
-}
-
-func firstNonEmpty(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
 }

@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"runtime"
@@ -397,7 +398,7 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	if operation == "" && t.propagation != propagateW3C {
 		operation = r.Authority
 	}
-	operation = firstNonEmpty(operation, "ingress")
+	operation = cmp.Or(operation, "ingress")
 	d, _ := r.Duration.Get()
 	f := finishedSpan{spanContext: s.spanContext, name: operation, start: r.Start, duration: max(d, 0)}
 	f.tags, f.hasErrorStatus = t.buildTags(r)

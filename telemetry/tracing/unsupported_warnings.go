@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"time"
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
@@ -42,9 +43,9 @@ func collectorCluster(config *anypb.Any) string {
 	}
 	switch c := m.(type) {
 	case *tracev3.ZipkinConfig:
-		return firstNonEmpty(c.GetCollectorService().GetHttpUri().GetCluster(), c.GetCollectorCluster())
+		return cmp.Or(c.GetCollectorService().GetHttpUri().GetCluster(), c.GetCollectorCluster())
 	case *tracev3.OpenTelemetryConfig:
-		return firstNonEmpty(c.GetGrpcService().GetEnvoyGrpc().GetClusterName(),
+		return cmp.Or(c.GetGrpcService().GetEnvoyGrpc().GetClusterName(),
 			c.GetHttpService().GetHttpUri().GetCluster())
 	case *tracev3.DatadogConfig:
 		return c.GetCollectorCluster()

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"math/big"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
@@ -155,14 +154,4 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 		}
 	}
 	return cert, nil
-}
-
-// ReadRootCertsPEM reads the mesh's PEM-encoded root certificates from file. It
-// returns an error if the file contains no certificate.
-func ReadRootCertsPEM(file string) ([]byte, error) {
-	b, err := os.ReadFile(file)
-	if err == nil && !x509.NewCertPool().AppendCertsFromPEM(b) {
-		err = fmt.Errorf("%s contains no PEM certificate", file)
-	}
-	return b, err
 }

@@ -43,11 +43,10 @@ type streamedBody struct {
 	processorBypassed bool
 
 	// The following fields belong to the goroutine that calls Read.
-	sendLoopStarted   bool
-	unreadBytes       []byte
-	done              bool
-	trailer           *header.Fields
-	wholeBodyReplaced bool // the processor replaced the whole message
+	sendLoopStarted bool
+	unreadBytes     []byte
+	done            bool
+	trailer         *header.Fields
 }
 
 type bodyChunk struct {
@@ -126,7 +125,8 @@ func (f *streamedBody) wouldLoseDataIfProcessorFails() bool {
 // replaceWholeBody discards the original body and makes b the whole body that
 // is forwarded.
 func (f *streamedBody) replaceWholeBody(b []byte) {
-	f.unreadBytes, f.done, f.wholeBodyReplaced = b, true, true
+	f.unreadBytes = b
+	f.done = true
 }
 
 // sendLoop reads the original body and sends each chunk to the processor as it
