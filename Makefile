@@ -187,7 +187,7 @@ TAGS_e2e := --build-tags $(TAG),lab,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 
-lint: lint-shell lint-js lint-go ## Run all of the lint targets below
+lint: lint-shell lint-js lint-links lint-go ## Run lint-go, lint-links, lint-shell and lint-js
 
 lint-go: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ## Lint all Go modules; MODULES=. selects one
 	test -z "$$($$(go env GOROOT)/bin/gofmt -l $$(git ls-files '*.go'))"

@@ -31,8 +31,9 @@ func expandCaseFolding(expr string) (string, error) {
 }
 
 // A regexIgnoreCaseRewriter rewrites a regular expression so that it does not
-// use the case-insensitive flag (?i). For example, (?i)ab becomes [aA][bB]. It
-// reads the expression token by token, following the grammar of regexp/syntax.
+// use the case-insensitive flag (?i). For example, (?i)ab becomes "[aA][bB]".
+// It reads the expression token by token, following the grammar of
+// regexp/syntax.
 type regexIgnoreCaseRewriter struct {
 	remainingExpr          string
 	out                    strings.Builder
@@ -80,7 +81,7 @@ func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
 // rewriteNextCharacter moves the next n bytes of the regular expression to the
 // output. Those bytes must match exactly one character: they are a letter (n is
 // 1), an escape or a character class. If the flag (?i) is active, they are
-// replaced with a class that contains both cases, such as [aA] for a.
+// replaced with a class that contains both cases, such as "[aA]" for "a".
 func (f *regexIgnoreCaseRewriter) rewriteNextCharacter(n int) error {
 	if !f.inCaseInsensitiveScope {
 		f.copyBytes(n)

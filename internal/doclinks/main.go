@@ -95,8 +95,8 @@ func (x *index) checkFile(p *pkg, file *ast.File) (broken []string) {
 func isLiteral(before, target, after string) bool {
 	quoted := strings.Count(before, `"`)%2 == 1 || strings.Count(before, "`")%2 == 1
 	indexed := strings.HasSuffix(before, "]") || strings.HasPrefix(after, "[")
-	// In a code block, brackets mark optional syntax such as [flags] or [FILE].
+	// In a code block, brackets mark optional syntax: "[flags] [FILE]".
 	optional := strings.HasPrefix(before, "//\t") &&
-		(target == strings.ToLower(target) || target == strings.ToUpper(target))
+		(!token.IsExported(target) || target == strings.ToUpper(target))
 	return quoted || indexed || optional
 }

@@ -39,7 +39,7 @@
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
 //   - xds_field_usage.go counts the fields that are set, and support_report.go
-//     builds the [Report].
+//     builds the [UnsupportedConfigReport].
 //
 // # Guarantees
 //

@@ -83,9 +83,9 @@ func (w IgnoredSettingWarning) SkippedPlugin() (text string, ok bool) {
 	return w.Text[max(strings.Index(w.Text, `plugin "`), 0):], true
 }
 
-// A UnsupportedFieldOccurrence is one use of an unsupported xDS field, together
-// with the resource and filter chain that set it. [Report.UnsupportedFields]
-// aggregates these by field.
+// An UnsupportedFieldOccurrence is one use of an unsupported xDS field,
+// together with the resource and filter chain that set it.
+// [UnsupportedConfigReport.UnsupportedFields] aggregates these by field.
 type UnsupportedFieldOccurrence struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain

@@ -32,8 +32,8 @@ type FailedRequestInfo struct {
 	DetailMessage string
 	Err           error
 	// ExpiredTimeout and Setting are the value and name of the timeout that
-	// expired. For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
-	// [MaxConnections].
+	// expired. For a circuit breaker, Setting is [MaxRequestsSetting],
+	// [MaxPendingSetting] or [MaxConnectionsSetting].
 	ExpiredTimeout   time.Duration
 	LimitSettingName string
 

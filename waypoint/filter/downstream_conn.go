@@ -120,8 +120,8 @@ func (c *Conn) TryMarkCountedByFilter(f NetworkFilter) bool {
 }
 
 // A PendingExtAuthzCheck is a call to an external service that must allow the
-// connection. [Network.Connect] must not block, so a network filter appends the
-// call to Conn.PendingExtAuthzChecks instead of making it.
+// connection. [NetworkFilter.Connect] must not block, so a network filter
+// appends the call to Conn.PendingExtAuthzChecks instead of making it.
 type PendingExtAuthzCheck struct {
 	// DeduplicationKey identifies the service and the policy. A check whose key
 	// is in Conn.PassedExtAuthzCheckKeys is not repeated.

@@ -179,7 +179,7 @@ const SkippedPlugin = "; the failure policy is FAIL_OPEN, so "
 // Name method.
 type ConfiguredFilterName string
 
-// Name implements [HTTP] and [Network].
+// Name implements [HTTPFilter] and [NetworkFilter].
 func (n ConfiguredFilterName) Name() string { return string(n) }
 
 // A ConfigWarningList holds warning messages about ignored configuration
@@ -197,10 +197,10 @@ type Noop struct {
 	ConfigWarningList
 }
 
-// Request implements [HTTP].
+// Request implements [HTTPFilter].
 func (*Noop) Request(*Exchange) FilterChainAction { return Continue }
 
-// Connect implements [Network].
+// Connect implements [NetworkFilter].
 func (*Noop) Connect(*Conn) *Denial { return nil }
 
 // A CompilerRegistry maps the type URL of a filter's configuration, without

@@ -10,8 +10,8 @@ type PerRouteEnabledFlag bool
 // the route, the filters enabled by the original route still run.
 type PerRouteFilterEnabler struct{ filters []*perRouteEnabledFilter }
 
-// Name implements [HTTP]. It returns "", because a PerRouteFilterEnabler has no
-// per-route configuration.
+// Name implements [HTTPFilter]. It returns "", because a PerRouteFilterEnabler
+// has no per-route configuration.
 func (b *PerRouteFilterEnabler) Name() string { return "" }
 
 // WrapFilter returns a wrapper for the filter f that runs f only if the
@@ -27,7 +27,7 @@ func (b *PerRouteFilterEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {
 	return s
 }
 
-// Request implements [HTTP].
+// Request implements [HTTPFilter].
 func (b *PerRouteFilterEnabler) Request(x *Exchange) FilterChainAction {
 	for _, s := range b.filters {
 		x.SetFilterPrivateData(s, s.isEnabledOnRoute(x))

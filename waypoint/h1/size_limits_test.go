@@ -120,7 +120,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 	}
 }
 
-// A fakeBudget is a [Budget] with a fixed number of bytes.
+// A fakeBudget is a [HeaderMemoryBudget] with a fixed number of bytes.
 type fakeBudget struct{ available int64 }
 
 func (r *fakeBudget) TryReserve(n int64) bool {

@@ -23,7 +23,7 @@
 //   - A stream that is not being read does not block other streams. Connection
 //     credit is returned as bytes arrive, and stream credit only as they are
 //     read. Buffered data is therefore limited by the sum of the stream
-//     windows; see [Budget].
+//     windows; see [MemoryBudget].
 //   - An error on one stream (malformed headers, a window overflow, or
 //     exceeding the stream limit) resets only that stream. The connection
 //     closes only on an RFC 9113 connection error or when the peer exceeds one

@@ -238,7 +238,7 @@ func (c *Conn) dispatchHeaderBlock() error {
 }
 
 // largeHeaderSize is the size, in bytes, above which request headers or
-// trailers count against the memory [Budget] while their stream is open. Nearly
+// trailers count against the [MemoryBudget] while their stream is open. Nearly
 // all header lists are smaller, but 100 lists of the maximum size use 6 MB on a
 // single connection.
 const largeHeaderSize = 4 << 10
@@ -375,7 +375,7 @@ func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head
 	return head, nil
 }
 
-// reserveBudgetForStream reserves n bytes from the memory [Budget] until the
+// reserveBudgetForStream reserves n bytes from the [MemoryBudget] until the
 // stream s ends. It returns false if that much memory is not available.
 func (c *Conn) reserveBudgetForStream(s *Stream, n int64) bool {
 	if !c.opts.Budget.TryReserve(n) {

@@ -170,11 +170,11 @@ func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-bas
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
 // stream on the connection, even if that makes a window negative (RFC 9113,
-// 6.9.2). When many streams are in flight, [Budget.AdjustInitialWindowForLoad]
-// lowers the initial window, and each connection announces the change before
-// its next request or response. Streams that are being read receive credit as
-// before and are barely affected. Streams that are not being read buffer less
-// data.
+// 6.9.2). When many streams are in flight,
+// [MemoryBudget.AdjustInitialWindowForLoad] lowers the initial window, and each
+// connection announces the change before its next request or response. Streams
+// that are being read receive credit as before and are barely affected. Streams
+// that are not being read buffer less data.
 
 // initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
 // connection has announced to its peer. It is guarded by the lock of the
@@ -201,8 +201,8 @@ func (f *initialWindowSetting) wasStreamOpenedBeforeChange(c *Conn, id uint32) b
 const minInitialWindow = 2 << 10
 
 // announceInitialWindow queues a SETTINGS frame with a new initial stream
-// window if the memory [Budget] requires one. It does nothing while the peer
-// has not acknowledged an earlier change. The caller must hold the lock of the
+// window if the [MemoryBudget] requires one. It does nothing while the peer has
+// not acknowledged an earlier change. The caller must hold the lock of the
 // connection's [frameWriter].
 func (c *Conn) announceInitialWindow() {
 	o := &c.writer

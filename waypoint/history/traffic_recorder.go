@@ -45,7 +45,7 @@ type TrafficSample struct {
 // per [SampleInterval], and the times of its configuration changes.
 type Series struct {
 	// Points are in chronological order, and the last one ends at
-	// [Report.EndTime].
+	// [TrafficReport.EndTime].
 	Points []TrafficSample `json:"points"`
 	// ConfigChangeTimes are the times at which the Service's routes, policies
 	// or endpoints changed, at most one per step.

@@ -15,7 +15,7 @@ import (
 )
 
 // A CertificateSource obtains the workload certificate and the trust bundle and
-// keeps them up to date in a [Store].
+// keeps them up to date in a [SecretStore].
 type CertificateSource interface {
 	// Run adds the credentials to store and renews them until ctx is canceled.
 	// It then returns the context's error. If a renewal fails, the old

@@ -56,7 +56,8 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 // Config returns the TLS configuration for a connection with the options o. The
 // result may be reused for connections with equal options, because each
 // handshake looks up the current certificate and trust bundle. Call
-// [ClientContext.Ready] before dialing to find out why a secret is missing.
+// [ClientContext.CheckSecretsAvailable] before dialing to find out why a secret
+// is missing.
 func (c *ClientContext) Config(o PerConnectionTLSOptions) *tls.Config {
 	cfg := c.params.baseConfig(c.alpn)
 	cfg.ServerName = c.sni

@@ -10,22 +10,22 @@
 //	        DownstreamTlsContext ► ServerContext ► tls.Config
 //	        UpstreamTlsContext   ► ClientContext ► tls.Config
 //
-// A [CertificateSource] obtains the certificate and renews it. A [Store] holds
-// secrets by their SDS name. A [ServerContext] or [ClientContext] is compiled
-// once from xDS and reads its secrets from the Store at each handshake. A
-// rotation therefore takes effect on the next connection and closes no existing
-// connections.
+// A [CertificateSource] obtains the certificate and renews it. A [SecretStore]
+// holds secrets by their SDS name. A [ServerContext] or [ClientContext] is
+// compiled once from xDS and reads its secrets from the store at each
+// handshake. A rotation therefore takes effect on the next connection and
+// closes no existing connections.
 //
 // The package makes these guarantees:
 //   - A missing secret never disables verification. Handshakes fail if a secret
 //     has not arrived, has an invalid:// name, or has been discarded by
-//     [Store.RetainXDSSecrets].
+//     [SecretStore.RetainXDSSecrets].
 //   - A TLS context with an unknown field is rejected as a whole.
 //   - Go's certificate verification is disabled only where
-//     [verifier.verifyPeer] replaces it. Envoy verifies a chain without a host
-//     name, which crypto/tls cannot do.
-//   - Private keys are not exposed. [Store.Secrets] redacts them, as Envoy's
-//     config_dump does.
+//     [peerVerifier.verifyPeer] replaces it. Envoy verifies a chain without a
+//     host name, which crypto/tls cannot do.
+//   - Private keys are not exposed. [SecretStore.Secrets] redacts them, as
+//     Envoy's config_dump does.
 //
 // All exported functions and methods are safe for concurrent use unless
 // documented otherwise.

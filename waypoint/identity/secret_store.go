@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// StoreOptions configures a [Store]. The zero value is usable.
+// StoreOptions configures a [SecretStore]. The zero value is usable.
 type StoreOptions struct {
 	// RootDir is the directory against which relative paths are resolved. The
 	// default is ".". In the container, that is "/", the working directory of
@@ -58,7 +58,7 @@ type SecretStore struct {
 }
 
 // A currentSecretHolder holds the current version of one named secret. It lives
-// as long as its [Store], so TLS contexts can keep a pointer to it.
+// as long as its [SecretStore], so TLS contexts can keep a pointer to it.
 type currentSecretHolder struct {
 	name                string
 	current             atomic.Pointer[secretVersion]
@@ -68,7 +68,8 @@ type currentSecretHolder struct {
 
 var errSecretNotReceived = errors.New("not received yet")
 
-// NewStore returns an empty Store. Call [Store.Close] to stop watching files.
+// NewStore returns an empty SecretStore. Call [SecretStore.Close] to stop
+// watching files.
 //
 // NewStore also makes the whole process accept certificates with a negative
 // serial number.
@@ -114,8 +115,8 @@ func (s *SecretStore) getOrCreateEntryLocked(name string) *currentSecretHolder {
 }
 
 // MarkSecretRequired marks the named secret as required. The store then loads
-// and watches a file-based secret, and [Store.Secrets] lists the secret even
-// before it arrives. Compiling a TLS context marks all of its secrets as
+// and watches a file-based secret, and [SecretStore.Secrets] lists the secret
+// even before it arrives. Compiling a TLS context marks all of its secrets as
 // required.
 func (s *SecretStore) MarkSecretRequired(name string) { s.getOrCreateEntry(name, true) }
 

@@ -8,9 +8,9 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// A ContextCache compiles TLS contexts against a [Store] and caches them by
-// key. Callers must use equal keys for contexts with equal content. All methods
-// are safe for concurrent use.
+// A ContextCache compiles TLS contexts against a [SecretStore] and caches them
+// by key. Callers must use equal keys for contexts with equal content. All
+// methods are safe for concurrent use.
 type ContextCache struct {
 	SecretStore    *SecretStore
 	clientContexts compiledTLSContextMap[*ClientContext]

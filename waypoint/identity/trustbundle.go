@@ -41,8 +41,8 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 
 // SetTrustAnchors replaces the PEM root certificates that the issuer of the
 // workload certificate has provided. The trust bundle "ROOTCA" consists of
-// these roots and those set with [Store.SetExtraTrustAnchors]. On error, the
-// previous bundle is kept.
+// these roots and those set with [SecretStore.SetExtraTrustAnchors]. On error,
+// the previous bundle is kept.
 func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 	// updateTrustBundle would treat empty data as roots that have not arrived
 	// yet.
@@ -54,10 +54,10 @@ func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 	})
 }
 
-// SetTrustDomains is like [Store.SetTrustAnchors] for a mesh with several trust
-// domains. roots maps each domain to its PEM roots, which are valid only for
-// the identities of that domain. The extra anchors are not used, because they
-// belong to no domain.
+// SetTrustDomains is like [SecretStore.SetTrustAnchors] for a mesh with several
+// trust domains. roots maps each domain to its PEM roots, which are valid only
+// for the identities of that domain. The extra anchors are not used, because
+// they belong to no domain.
 func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 	if len(roots) == 0 {
 		return errors.New("no trust domain is configured")

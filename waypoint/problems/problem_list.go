@@ -37,7 +37,7 @@ const (
 	FailingOpen           Category = "failing_open"       // a filter fails, and requests continue
 )
 
-// AllKinds lists every [Kind].
+// AllKinds lists every [Category].
 var AllKinds = []Category{
 	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
 	ConfigStale, ConfigPartlySupported, ExtensionSkipped, FailingOpen,

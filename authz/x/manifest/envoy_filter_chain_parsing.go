@@ -27,7 +27,7 @@ type FilterChain struct {
 	IsHTTP  bool
 	Filters []EnvoyFilterConfig
 	// HasPerRouteRBAC is true if routes of the chain override the RBAC
-	// configuration of the filters. [Chain.Compile] rejects such a chain.
+	// configuration of the filters. [FilterChain.Compile] rejects such a chain.
 	HasPerRouteRBAC bool
 	// PathOptions holds the path normalization settings of the HTTP connection
 	// manager.

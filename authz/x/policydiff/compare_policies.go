@@ -108,7 +108,7 @@ type AuthzOutcome struct {
 	DecidingRule authz.Source `json:"source,omitzero"`
 }
 
-// The values of [Decision.Decision].
+// The values of [AuthzOutcome.Decision].
 const (
 	Allowed             = "ALLOWED"
 	Denied              = "DENIED"

@@ -25,7 +25,7 @@
 //     one.
 //
 // The result is deterministic. It is the outcome of a search and not a proof,
-// and [Coverage] shows how far the search went.
+// and [PolicyRuleCoverage] shows how far the search went.
 //
 // The API of this package may change in any release.
 package witness

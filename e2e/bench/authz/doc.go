@@ -3,7 +3,7 @@
 // and Open Policy Agent. It is a separate module, so that no other module
 // inherits their dependencies.
 //
-// All engines get the same rules and the same requests ([Rules],
+// All engines get the same rules and the same requests ([GenerateRules],
 // [RequestsWithExpectedDecisions]), and they must agree on the decisions before
 // they are measured. The command cmd/bench-authz runs the measurements and
 // writes the report. Run it with "make bench-authz".

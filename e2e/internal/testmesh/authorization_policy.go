@@ -26,7 +26,8 @@ type AllowPolicyOptions struct {
 	MatchPrincipal bool
 }
 
-// ClientSPIFFE is the SPIFFE ID of the client that a [Policy] allows.
+// ClientSPIFFE is the SPIFFE ID of the client that the policy of
+// [AllowPolicyOptions] allows.
 const ClientSPIFFE = "spiffe://cluster.local/ns/default/sa/client"
 
 type jsonObject = map[string]any

@@ -5,8 +5,8 @@
 // waypoint with one HTTP service (helloworld, port 8080, one HBONE pod). It has
 // placeholders for the addresses and the policy, which
 // [Config.GenerateXDSResources] fills in. The variants for other port protocols
-// ([Port]) and for access logs and tracing ([Telemetry]) were captured from the
-// same istiod.
+// ([PortProtocol]) and for access logs and tracing ([TelemetryOptions]) were
+// captured from the same istiod.
 //
 // The two proxies receive the configuration differently:
 //

@@ -16,7 +16,7 @@ import (
 
 // A Network maps the virtual addresses of pods and of the waypoint to loopback
 // sockets, and makes connections appear to originate from the calling pod's
-// address. It provides the Dialer and Listen fields of [waypoint.Config]. It is
+// address. It provides the Dialer and Listen fields of waypoint.Config. It is
 // safe for concurrent use.
 type Network struct {
 	mu                  sync.Mutex

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A FiltersToRunOnMatch specifies the filters that run for a request that a
-// [Matcher] has matched.
+// A FiltersToRunOnMatch specifies the filters that run for a request that an
+// [ExtensionWithMatcher] has matched.
 type FiltersToRunOnMatch struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.

@@ -100,7 +100,7 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 // A RequestFraction is the proportion of requests to which a feature applies.
 type RequestFraction struct{ Numerator, Denominator uint64 }
 
-// HundredPercent is the [Fraction] that selects every request.
+// HundredPercent is the [RequestFraction] that selects every request.
 var HundredPercent = RequestFraction{100, 100}
 
 // ParseRuntimeFractionalPercent returns the default value of f, or fallback if

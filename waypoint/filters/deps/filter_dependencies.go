@@ -38,8 +38,8 @@ type FilterDependencies struct {
 }
 
 // WithDefaults returns a copy of p in which a nil Log or DenialLogger is
-// replaced by one that logs nothing. All filters that one
-// [filter.ConfigCompiler] creates share the returned copy.
+// replaced by one that logs nothing. All filters that one filter.ConfigCompiler
+// creates share the returned copy.
 func (p FilterDependencies) WithDefaults() *FilterDependencies {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)
