@@ -97,7 +97,7 @@ func run(ctx context.Context, targets []targetPlatform, root, out, version strin
 		return err
 	}
 	if err := errors.Join(os.RemoveAll(r.outDir),
-		os.MkdirAll(r.outDir, 0o755)); err != nil { // the release is public
+		os.MkdirAll(r.outDir, 0o755)); err != nil {
 		return err
 	}
 	if err := r.buildBinaries(ctx); err != nil {
@@ -235,5 +235,5 @@ func (r *releaseBuilder) writeChecksums() error {
 
 // writeArtifact writes a world-readable file of the release.
 func writeArtifact(name string, data []byte) error {
-	return os.WriteFile(name, data, 0o644) // the release is public
+	return os.WriteFile(name, data, 0o644)
 }

@@ -76,7 +76,7 @@ func runImageCommand(args []string, epoch string) error {
 			return err
 		}
 		return errors.Join(os.WriteFile(*chart, packed, 0o644),
-			os.WriteFile(*out, artifact, 0o644)) // the chart is public
+			os.WriteFile(*out, artifact, 0o644))
 	}
 	for _, name := range binaries {
 		binary, err := os.ReadFile(name)
@@ -105,7 +105,7 @@ func runImageCommand(args []string, epoch string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(*out, archive, 0o644) // the image is public
+	return os.WriteFile(*out, archive, 0o644)
 }
 
 // defaultCAPath returns the path of the build machine's CA bundle, or

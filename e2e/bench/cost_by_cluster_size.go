@@ -85,7 +85,7 @@ func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, 
 	args := append([]string{
 		"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$",
 	}, slices.Compact(packages)...)
-	cmd := exec.CommandContext(ctx, "go", args...) // fixed package list
+	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = root
 	text, err := cmd.CombinedOutput()
 	if err != nil {

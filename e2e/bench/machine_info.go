@@ -33,7 +33,7 @@ type Machine struct {
 func DescribeCurrentMachine() Machine {
 	m := Machine{StartTime: time.Now().UTC(), CPUs: runtime.NumCPU(), GoVersion: runtime.Version()}
 	read := func(path string) string {
-		text, err := os.ReadFile(path) // fixed paths in /proc
+		text, err := os.ReadFile(path)
 		if err != nil {
 			return ""
 		}

@@ -321,7 +321,7 @@ func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, le
 	name := filepath.Join(l.ProfileDir, sample.ProxyName+"-"+sample.Scenario+"."+kind+".pprof")
 	text, err := p.Profile(kind, length)
 	if err == nil {
-		err = os.WriteFile(name, text, 0o644) // not sensitive
+		err = os.WriteFile(name, text, 0o644)
 	}
 	if err != nil {
 		slog.Warn("failed to save a profile", "kind", kind, "error", err)

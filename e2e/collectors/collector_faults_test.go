@@ -77,7 +77,7 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l,
-				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) // test server
+				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 		}
 	}
 	m := fake.Start(t, fake.Options{

@@ -119,7 +119,7 @@ type collectorProcess struct {
 // it is listening.
 func (p *collectorProcess) start(t *testing.T, behavior string) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0]) // this test binary; the test kills it
+	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), collectorProtocolEnv+"="+p.protocol, collectorAddressEnv+"="+p.address,
 		collectorBehaviorEnv+"="+behavior)
 	cmd.Stderr = os.Stderr

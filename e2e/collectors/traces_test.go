@@ -133,7 +133,7 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, provider)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l,
-				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // test server
+				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					h, ok := handlers.Load(name)
 					if !ok {
 						t.Errorf("%s is asked too early", name)

@@ -47,7 +47,7 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+
 		tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
 		"zipkin": tcpForwarderPodImage(addr),
-		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, // test server
+		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) },
 	})
 
 	get := func(path string, into any) error {

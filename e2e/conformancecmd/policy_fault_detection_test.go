@@ -210,7 +210,7 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 // configDir, and returns its output and exit code.
 func runConformance(t *testing.T, configDir, ca string, s *sidebyside.ProxyUnderTest) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
-		"--waypoint", s.HBONEAddress(), // the binary under test
+		"--waypoint", s.HBONEAddress(),
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return out, exit.ExitCode()

@@ -195,7 +195,7 @@ func hasNonzeroSeries(scrape, series string) bool {
 
 func (w *meshWithDiagnostics) httpGet(addr, path string) []byte {
 	w.mesh.T.Helper()
-	resp, err := http.Get("http://" + addr + path) // a port that the test opened
+	resp, err := http.Get("http://" + addr + path)
 	testutil.NoError(w.mesh.T, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)

@@ -29,7 +29,7 @@ func TestConformanceMatrix(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n",
-		"default").Output() // trusted binary
+		"default").Output()
 	testutil.NoError(t, err)
 	n := 0 // assign cluster IPs like an API server
 	matrix := regexp.MustCompile(`spec: \{ports`).ReplaceAllStringFunc(string(written), func(string) string {
@@ -78,7 +78,7 @@ func TestConformanceMatrix(t *testing.T) {
 	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {
 			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"),
-				"--waypoint", waypoint, // trusted binary
+				"--waypoint", waypoint,
 				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe",
 				"Service/default/conformance-*",
 				"--limit", "20", "--rate", "2000").CombinedOutput()

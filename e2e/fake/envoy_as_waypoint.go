@@ -330,7 +330,7 @@ const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 func routeMeshIPsToLocalhost() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
 		if out, err := exec.Command("ip",
-			args...).CombinedOutput(); err != nil { // short-lived, with fixed arguments
+			args...).CombinedOutput(); err != nil {
 			return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, out)
 		}
 	}

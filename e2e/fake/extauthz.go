@@ -24,7 +24,7 @@ func serveExtAuthz(_ *Pod, l net.Listener) {
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{Protocols: protocols,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // test server
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 				overGRPC.ServeHTTP(w, r)
 				return

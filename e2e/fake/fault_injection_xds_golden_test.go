@@ -31,7 +31,7 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
 	if os.Getenv(childEnvVar) == "" {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFaultTestXDSConfigIsUpToDate$",
-			fmt.Sprint("-update=", *update)) // re-executes this test binary
+			fmt.Sprint("-update=", *update))
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)

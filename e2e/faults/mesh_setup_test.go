@@ -190,7 +190,7 @@ func (s *faultTestMesh) startPod(name, network, appAddr string) {
 		target = startServer(s.t, server.Serve)
 	}
 	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
-		tcpDialer(target)) // a port fits in uint16
+		tcpDialer(target))
 }
 
 func (s *faultTestMesh) issueIdentity(account string) *ztun.Identity {

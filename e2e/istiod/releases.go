@@ -53,7 +53,7 @@ func (l Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([
 	if err != nil {
 		return nil, err
 	}
-	run := exec.CommandContext(ctx, program) // built above
+	run := exec.CommandContext(ctx, program)
 	run.Stdin = bytes.NewReader(in)
 	var out, log bytes.Buffer
 	run.Stdout, run.Stderr = &out, &log

@@ -132,7 +132,7 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 // fetchJWKS fetches the key set at uri. Like istiod, it treats any status other
 // than 200 as an error.
 func fetchJWKS(uri string) (string, error) {
-	response, err := http.Get(uri) // served by the test itself
+	response, err := http.Get(uri)
 	if err != nil {
 		return "", err
 	}

@@ -66,7 +66,7 @@ func (s *serviceCache) pickEndpointForServiceAddr(to netip.AddrPort) (netip.Addr
 				continue
 			}
 			if endpoints := s.endpoints(service, port.Name); len(endpoints) > 0 {
-				return endpoints[rand.IntN(len(endpoints))], nil // only for load balancing
+				return endpoints[rand.IntN(len(endpoints))], nil
 			}
 		}
 		return to, fmt.Errorf("service %s/%s has no endpoint for port %d", service.Namespace, service.Name, to.Port())
@@ -129,5 +129,5 @@ func (s *serviceCache) pickHostAddress(host string) (netip.Addr, error) {
 	if len(addresses) == 0 {
 		return netip.Addr{}, fmt.Errorf("%s: %w", host, errNoSuchHost)
 	}
-	return addresses[rand.IntN(len(addresses))], nil // only for load balancing
+	return addresses[rand.IntN(len(addresses))], nil
 }

@@ -50,7 +50,7 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	t.Helper()
 	c := m.ClientPod(client).HTTPClient("10.96.0.11:80", false)
 	defer c.CloseIdleConnections()
-	resp, err := c.Get("http://echo-v1/") // the client has a timeout
+	resp, err := c.Get("http://echo-v1/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)

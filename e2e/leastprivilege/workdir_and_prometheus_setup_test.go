@@ -115,7 +115,7 @@ func (w *cliTestEnv) startPrometheus(config string, args ...string) {
 		}
 	})
 	fake.Eventually(t, "Prometheus is ready", func() error {
-		resp, err := http.Get(w.prometheusURL + "/-/ready") // Eventually enforces a timeout
+		resp, err := http.Get(w.prometheusURL + "/-/ready")
 		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
 			err = errors.New(resp.Status)
 		}

@@ -197,7 +197,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 			t.Errorf("%s: a new dashboard of Istio; say how many of its queries concern waypoints", name)
 		}
 		t.Run(name, func(t *testing.T) {
-			b, err := os.ReadFile(file) // a file in Istio's module
+			b, err := os.ReadFile(file)
 			testutil.NoError(t, err)
 			_, queries := readDashboard(t, b)
 			withData, others := 0, map[string]int{}

@@ -45,7 +45,7 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	testutil.NoError(t, err)
 	req.Header.Set("Accept", accept)
-	resp, err := http.DefaultClient.Do(req) // a port that the test opened
+	resp, err := http.DefaultClient.Do(req)
 	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
 	testutil.NoError(t, err)

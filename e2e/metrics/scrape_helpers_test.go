@@ -51,7 +51,7 @@ func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 
 func httpGet(t *testing.T, url string) string {
 	t.Helper()
-	resp, err := http.Get(url) // a port that the test opened
+	resp, err := http.Get(url)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)

@@ -61,7 +61,7 @@ func (m *goModule) buildMutantTestBinary(
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
 	names, err := exec.CommandContext(ctx, u.binaryPath, "-test.list",
-		"^(Test|Fuzz|Example)").Output() // built above
+		"^(Test|Fuzz|Example)").Output()
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestR
 		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
 	}
 	t.duration = time.Since(began)
-	reached, err := os.ReadFile(log) // written by the test binary
+	reached, err := os.ReadFile(log)
 	for word := range strings.FieldsSeq(string(reached)) {
 		n, _ := strconv.Atoi(word) // mutantOn writes only numbers
 		t.mutationsReachedByTest[n] = true
@@ -107,7 +107,7 @@ func (u *mutantTestBinary) runTests(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c := exec.CommandContext(ctx, u.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
-		"^("+strings.Join(names, "|")+")$") // binary built by buildMutantTestBinary
+		"^("+strings.Join(names, "|")+")$")
 	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
 }

@@ -19,7 +19,7 @@ func releaseCommands() []*cobra.Command {
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := os.MkdirAll(args[0], 0o755); err != nil { // man pages are world-readable
+			if err := os.MkdirAll(args[0], 0o755); err != nil {
 				return err
 			}
 			cmd.Root().DisableAutoGenTag = true // omit the build date

@@ -107,7 +107,7 @@ func (f *preflightFlags) checkFile(cmd *cobra.Command, files []string) error {
 		if err != nil {
 			return usageError{err}
 		}
-		defer func() { _ = file.Close() }() // opened read-only
+		defer func() { _ = file.Close() }()
 		if info, err := file.Stat(); err == nil && info.IsDir() {
 			return usageError{fmt.Errorf("%s is a directory; expected one config_dump", files[0])}
 		}

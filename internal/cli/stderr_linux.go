@@ -23,6 +23,6 @@ func setStderrNonblocking() {
 	if err.Mode&unix.S_IFMT != unix.S_IFIFO || err.Dev == out.Dev && err.Ino == out.Ino {
 		return
 	}
-	_, _ = unix.FcntlInt(stderr, unix.F_SETPIPE_SZ, stderrPipeSize) // best effort
-	_ = unix.SetNonblock(stderr, true)                              // best effort
+	_, _ = unix.FcntlInt(stderr, unix.F_SETPIPE_SZ, stderrPipeSize)
+	_ = unix.SetNonblock(stderr, true)
 }

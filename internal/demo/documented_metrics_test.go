@@ -24,7 +24,7 @@ func readAllDocs(t *testing.T) string {
 		t.Fatal("no pages", err)
 	}
 	for _, p := range pages {
-		b, err := os.ReadFile(p) // a file in this repository
+		b, err := os.ReadFile(p)
 		if err != nil {
 			t.Fatal(err)
 		}

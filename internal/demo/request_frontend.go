@@ -192,7 +192,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 			IdleConnTimeout:    time.Minute,
 			TLSClientConfig: &tls.Config{
 				InsecureSkipVerify: true,
-			}, // the backend is the demo's or the user's
+			},
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 				conn, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008),
 					waypoint, address)

@@ -104,7 +104,7 @@ func anonymousRSS(t *testing.T) int {
 	if err != nil {
 		var s runtime.MemStats
 		runtime.ReadMemStats(&s)
-		return int(s.Sys - s.HeapReleased) // far below the maximum int
+		return int(s.Sys - s.HeapReleased)
 	}
 	_, rest, _ := strings.Cut(string(b), "RssAnon:")
 	kb, err := strconv.Atoi(strings.Fields(rest)[0])

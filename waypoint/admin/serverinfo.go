@@ -20,7 +20,7 @@ func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 		Version: s.versionString(), State: s.envoyServerState(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
 		HotRestartVersion: hotRestartVersion, Node: s.dataSources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
-			Concurrency: uint32(runtime.GOMAXPROCS(0)), // a small positive number
+			Concurrency: uint32(runtime.GOMAXPROCS(0)),
 			LogLevel:    s.loggerLevels.levelName(mainLogger), ServiceCluster: s.dataSources.Node().GetCluster(),
 			ServiceNode: s.dataSources.Node().GetId(),
 			ServiceZone: s.dataSources.Node().GetLocality().GetZone(), DisableHotRestart: true,

@@ -86,7 +86,7 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 				}
 				a := respond(query, false)
 				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(a))),
-					a...)) // the response is short
+					a...))
 			}()
 		}
 	}()

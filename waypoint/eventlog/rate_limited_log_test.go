@@ -133,7 +133,7 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
 		for i := range 10_000 {
 			recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "a", ReasonHash: uint64(i + 1)},
-				"made up") // i is small
+				"made up")
 		}
 		recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {

@@ -69,7 +69,7 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 		"until the end":  "\r\n" + string(body),
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := rand.New(rand.NewPCG(3, 4)) // fixed seed
+			r := rand.New(rand.NewPCG(3, 4))
 			up := &fakeZeroCopyConn{memConn: memConn{unreadInput: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
 			down := &fakeZeroCopyConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).NewStream()

@@ -17,7 +17,7 @@ import (
 // table size changes.
 func TestHeaderEncodingRoundTrip(t *testing.T) {
 	for seed := range uint64(50) {
-		r := rand.New(rand.NewPCG(seed, 1)) // test data
+		r := rand.New(rand.NewPCG(seed, 1))
 		var o frameWriter
 		o.init(nil)
 		d := hpack.NewDecoder(4096, nil)

@@ -12,7 +12,7 @@ import (
 // consecutive full-size DATA payloads, it also verifies that the slice lengths
 // are multiples of the TLS record size.
 func TestGatherBuffersPreservesBytes(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
+	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		var b, want []byte
 		var blocks []zeroCopyPayload

@@ -126,7 +126,7 @@ func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 			t.Fatal(err)
 		}
 		all.Go(func() {
-			r := rand.New(rand.NewPCG(1, uint64(i))) // fixed seed
+			r := rand.New(rand.NewPCG(1, uint64(i)))
 			if err := s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:1"}, false); err != nil {
 				t.Error(err)
 				return

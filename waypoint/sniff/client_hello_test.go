@@ -35,7 +35,7 @@ func newValidHello(extensions ...[]byte) helloBuilder {
 }
 
 func withLengthPrefix(size int, b []byte) []byte {
-	n := binary.BigEndian.AppendUint32(nil, uint32(len(b))) // b is short
+	n := binary.BigEndian.AppendUint32(nil, uint32(len(b)))
 	return append(n[4-size:], b...)
 }
 

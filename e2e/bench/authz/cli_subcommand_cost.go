@@ -156,7 +156,7 @@ func generateAccessLog(lines int) string {
 }
 
 func (v *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
-	cmd := exec.CommandContext(ctx, binaryPath, args...) // trusted binary and arguments
+	cmd := exec.CommandContext(ctx, binaryPath, args...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	start := time.Now()

@@ -103,7 +103,7 @@ func newConn(rw io.ReadWriter) *Conn {
 func (c *Conn) queueSettings(settings ...uint32) {
 	var p []byte
 	for i := 0; i < len(settings); i += 2 {
-		p = binary.BigEndian.AppendUint16(p, uint16(settings[i])) // a small constant
+		p = binary.BigEndian.AppendUint16(p, uint16(settings[i]))
 		p = binary.BigEndian.AppendUint32(p, settings[i+1])
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, 0, 0, p)

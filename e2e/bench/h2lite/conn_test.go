@@ -173,7 +173,7 @@ func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 
 func checkRoundTrip(cc *http2.ClientConn, size int) error {
 	req, err := http.NewRequest(http.MethodPost, "http://service/x",
-		bytes.NewReader(make([]byte, 100))) // the connection has a deadline
+		bytes.NewReader(make([]byte, 100)))
 	if err != nil {
 		return err
 	}

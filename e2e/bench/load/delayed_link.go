@@ -45,7 +45,7 @@ func (l *DelayedLink) Addr() string { return l.listener.Addr().String() }
 
 // Close stops the link and closes its connections.
 func (l *DelayedLink) Close() {
-	_ = l.listener.Close() // best effort
+	_ = l.listener.Close()
 	l.mu.Lock()
 	l.closed = true
 	for _, c := range l.conns {

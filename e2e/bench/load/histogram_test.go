@@ -8,7 +8,7 @@ import (
 )
 
 func TestQuantilesAgainstSorting(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2)) // deterministic test data
+	r := rand.New(rand.NewPCG(1, 2))
 	var h Histogram
 	var all []time.Duration
 	for range 100_000 {

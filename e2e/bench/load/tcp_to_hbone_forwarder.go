@@ -47,7 +47,7 @@ func (e *Forwarder) Addr() string { return e.listener.Addr().String() }
 
 // Close stops the forwarder and closes all of its connections.
 func (e *Forwarder) Close() {
-	_ = e.listener.Close() // best effort
+	_ = e.listener.Close()
 	e.mu.Lock()
 	conns := e.conns
 	e.mu.Unlock()

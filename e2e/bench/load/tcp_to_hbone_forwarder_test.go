@@ -27,7 +27,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 	begun.Add(conns)
 	for range conns {
 		all.Go(func() {
-			resp, err := client.Get("http://" + e.Addr() + "/") // in-process test server
+			resp, err := client.Get("http://" + e.Addr() + "/")
 			begun.Done()
 			if err != nil {
 				t.Error(err)

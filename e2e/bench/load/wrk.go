@@ -51,7 +51,7 @@ func (k Wrk) Run(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
+	defer func() { _ = os.RemoveAll(dir) }()
 	script := filepath.Join(dir, "report.lua")
 	if err := os.WriteFile(script, []byte(wrkReportScript), 0o600); err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+RequestTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns),
-		"-d"+strconv.Itoa(seconds)+"s", // trusted arguments
+		"-d"+strconv.Itoa(seconds)+"s",
 		// With wrk's default timeout of two seconds, requests queued in a
 		// saturated proxy would count as failures.
 		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s",

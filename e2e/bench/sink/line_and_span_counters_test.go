@@ -35,7 +35,7 @@ func TestSpansCountsPostedSpans(t *testing.T) {
 	defer s.Close()
 	post := func(path, body string) int {
 		resp, err := http.Post("http://"+s.Addr()+path, "application/json",
-			strings.NewReader(body)) // in-process test server
+			strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}

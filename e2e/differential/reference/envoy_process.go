@@ -82,7 +82,7 @@ func (e *Envoy) Stop() {
 	if e.process != nil {
 		_ = e.process.Stop() // an early exit was already reported
 	}
-	_ = os.RemoveAll(e.dir) // best-effort cleanup
+	_ = os.RemoveAll(e.dir)
 }
 
 // Port returns the port that the listener l is bound to.

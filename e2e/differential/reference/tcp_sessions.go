@@ -61,7 +61,7 @@ func RunTCPSessions(
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
+	defer func() { _ = os.RemoveAll(dir) }()
 	log := filepath.Join(dir, "access.log")
 	config, err := tcpBootstrap(sets, log)
 	if err != nil {
@@ -193,7 +193,7 @@ func fillOutcomesFromAccessLog(path string, outcomes []pair.RBACFilterChainResul
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // opened read-only
+	defer func() { _ = f.Close() }()
 	seen := make([]bool, len(outcomes))
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {

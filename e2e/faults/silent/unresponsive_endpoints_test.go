@@ -228,7 +228,7 @@ func (l *openLoopClients) measureSlowRequestFraction(machine *machineload.Monito
 		wg.Go(func() {
 			start := time.Now()
 			took[i] = time.Hour
-			r, err := l[i%len(l)].Get("http://helloworld:8080/") // the client has a timeout
+			r, err := l[i%len(l)].Get("http://helloworld:8080/")
 			if err != nil {
 				return
 			}

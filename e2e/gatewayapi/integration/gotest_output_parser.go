@@ -85,7 +85,7 @@ func WriteOutcomes(dir, proxy string, outcomes map[string]string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(outcomesPath(dir, proxy), text, 0o644) // the report is world-readable
+	return os.WriteFile(outcomesPath(dir, proxy), text, 0o644)
 }
 
 // ReadOutcomes returns the test outcomes of proxy that [WriteOutcomes] saved in

@@ -68,7 +68,7 @@ func compileIstioTests(dir string) error {
 		}
 	}
 	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
-		"-ldflags=-s -w", // go test enforces a timeout
+		"-ldflags=-s -w",
 		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+IstioTestPackagePath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
@@ -140,7 +140,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	}
 	work := t.TempDir()
 	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnvVar), "-test.v", "-test.run="+*testPattern,
-		"-test.timeout=24m", // the binary compiled in TestMain
+		"-test.timeout=24m",
 		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab",
 		"--istio.test.tag=test",
 		"--istio.test.work_dir="+work)

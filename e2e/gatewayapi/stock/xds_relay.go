@@ -23,7 +23,7 @@ func startXDSRelay(listenSocket, agentSocket string) error {
 	if err := os.RemoveAll(listenSocket); err != nil {
 		return err
 	}
-	listener, err := net.Listen("unix", listenSocket) // Listen does not block
+	listener, err := net.Listen("unix", listenSocket)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func writeSummaryPage(out, dir string) error {
 		"envoy-tests": &envoy.outcomeByTest,
 	} {
 		file := filepath.Join(dir, name+".yaml")
-		text, err := os.ReadFile(file) // the user chooses the path
+		text, err := os.ReadFile(file)
 		if err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func writeSummaryPage(out, dir string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(out, []byte(text), 0o644) // documentation is world-readable
+	return os.WriteFile(out, []byte(text), 0o644)
 }
 
 // renderPage executes the page template with the results of both proxies.

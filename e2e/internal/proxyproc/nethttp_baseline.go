@@ -35,7 +35,7 @@ func NetHTTPBaseline(binary string) ProxyKind {
 			args = append(args, "-principal", testmesh.ClientSPIFFE)
 		}
 		return p, p.start(ctx, s, exec.Command(binary, args...),
-			func(ctx context.Context) error { // trusted binary; killed by Stop
+			func(ctx context.Context) error {
 				return probeTCP(ctx, c.HBONEAddress())
 			})
 	}

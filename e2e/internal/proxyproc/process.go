@@ -98,7 +98,7 @@ func nonNilExitError(err error) error {
 func (p *process) PID() int                { return p.cmd.Process.Pid }
 func (p *process) Exited() <-chan struct{} { return p.exited }
 func (p *process) logFile() string         { return filepath.Join(p.tempDir, p.name+".log") }
-func (p *process) removeDir()              { _ = os.RemoveAll(p.tempDir) } // best-effort cleanup
+func (p *process) removeDir()              { _ = os.RemoveAll(p.tempDir) }
 
 func (p *process) Log() string {
 	text, err := os.ReadFile(p.logFile())

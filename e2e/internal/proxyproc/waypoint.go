@@ -94,7 +94,7 @@ func startWaypoint(
 		level = "warn"
 	}
 	cmd := exec.Command(binary, "proxy", "waypoint", "--domain",
-		"default.svc.cluster.local", // trusted binary; killed by Stop
+		"default.svc.cluster.local",
 		"--serviceCluster", "waypoint.default", "--proxyLogLevel", "warning", "--log_output_level", "default:"+level,
 		"--concurrency", strconv.Itoa(s.workerCount()))
 	// Omit inherited variables that could affect the measurement, especially

@@ -28,7 +28,7 @@ type jsonObject = map[string]any
 // field that v lacks.
 func ReadYAML(t testing.TB, file string, v any) {
 	t.Helper()
-	text, err := os.ReadFile(file) // the path is chosen by the test
+	text, err := os.ReadFile(file)
 	testutil.NoError(t, err)
 	testutil.NoError(t, yaml.UnmarshalStrict(text, v))
 }

@@ -63,7 +63,7 @@ func SendRequest(client *http.Client, host, request string) map[string]string {
 		}
 	}
 	req, err := http.NewRequest(method, "http://"+host+path,
-		strings.NewReader(body)) // the client has a timeout
+		strings.NewReader(body))
 	if err != nil {
 		return map[string]string{"error": err.Error()}
 	}

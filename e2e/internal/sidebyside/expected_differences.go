@@ -31,7 +31,7 @@ type expectedDifferenceFromEnvoy struct {
 // [ExpectedDifferences].
 func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 	t.Helper()
-	text, err := os.ReadFile(file) // the path is chosen by the test
+	text, err := os.ReadFile(file)
 	testutil.NoError(t, err)
 	all, reason := &ExpectedDifferences{filePath: file}, false
 	for line := range strings.Lines(string(text)) {

@@ -41,17 +41,17 @@ func FindOrDownloadServerJar(ctx context.Context) (string, error) {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return path, err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil { // the jar is public
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
 	tmp, err := os.MkdirTemp(dir, "download-")
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.RemoveAll(tmp) }() // best-effort cleanup within the cache
+	defer func() { _ = os.RemoveAll(tmp) }()
 	artifact := "io.zipkin:zipkin-server:" + Version + ":jar:slim"
 	out, err := exec.CommandContext(ctx, "mvn", "-B", "-q", "dependency:copy", "-Dartifact="+artifact,
-		"-DoutputDirectory="+tmp, // fixed arguments
+		"-DoutputDirectory="+tmp,
 		"-Dmaven.repo.local="+filepath.Join(tmp, "repository")).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("maven does not get %s: %w\n%s", artifact, err, out)
@@ -63,11 +63,11 @@ func FindOrDownloadServerJar(ctx context.Context) (string, error) {
 }
 
 func verifyChecksum(path string) error {
-	f, err := os.Open(path) // the file was just downloaded
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	h := sha256.New()
 	if _, err := io.Copy(h, f); err != nil {
 		return err

@@ -36,7 +36,7 @@ func Start(ctx context.Context) (*Server, error) {
 		return nil, err
 	}
 	path := filepath.Join(s.dir, "log")
-	log, err := os.Create(path) // the path is in a temporary directory
+	log, err := os.Create(path)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
@@ -56,7 +56,7 @@ func Start(ctx context.Context) (*Server, error) {
 		close(s.exited)
 	}()
 	for {
-		text, err := os.ReadFile(path) // the path is in a temporary directory
+		text, err := os.ReadFile(path)
 		if err == nil {
 			if found := readyLinePattern.FindSubmatch(append(text, ' ')); found != nil {
 				s.URL = string(found[1])

@@ -84,7 +84,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	p := &Process{
 		namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile,
 		done: make(chan struct{}),
-	} // user-provided binary, ended by Stop
+	}
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
@@ -226,7 +226,7 @@ COMMIT
 // redirectTraffic redirects the traffic of the current network namespace to
 // ztunnel. It is idempotent.
 func redirectTraffic(controlPlane netip.Addr) error {
-	restore := exec.Command("iptables-restore") // takes only milliseconds
+	restore := exec.Command("iptables-restore")
 	restore.Stdin = strings.NewReader(fmt.Sprintf(iptablesRules, controlPlane))
 	if out, err := restore.CombinedOutput(); err != nil {
 		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))

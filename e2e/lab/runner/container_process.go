@@ -94,7 +94,7 @@ func withHostname(hostname string, start func() error) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = home.Close() }() // read-only
+	defer func() { _ = home.Close() }()
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 		return fmt.Errorf("making a namespace for the host name: %w", err)
 	}

@@ -66,7 +66,7 @@ func (r *Runner) serveLogs(w http.ResponseWriter, request *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
-	defer func() { _ = file.Close() }() // read-only
+	defer func() { _ = file.Close() }()
 	w.Header().Set("Content-Type", "text/plain")
 	_, _ = io.Copy(w, file) // the client may have disconnected
 }

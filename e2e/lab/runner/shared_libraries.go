@@ -10,7 +10,7 @@ import (
 // this machine, in the format of [Image.HostFileByImagePath]. It returns nil
 // for a static binary.
 func SharedLibrariesNeededBy(program string) (map[string]string, error) {
-	out, err := exec.Command("ldd", program).CombinedOutput() // finishes within milliseconds
+	out, err := exec.Command("ldd", program).CombinedOutput()
 	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {
 		return nil, nil
 	}

@@ -55,7 +55,7 @@ func (s *Server) PeerIdentities() []string {
 }
 
 func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
-	defer func() { _ = raw.Close() }() // best-effort cleanup
+	defer func() { _ = raw.Close() }()
 	conn := tls.Server(raw, s.Identity.tlsConfig(""))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return // the client receives the TLS alert

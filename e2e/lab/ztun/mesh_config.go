@@ -186,7 +186,7 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	if sum == 0 {
 		return s.Waypoint
 	}
-	at := rand.Uint32N(sum) // only for load balancing
+	at := rand.Uint32N(sum)
 	for _, w := range s.WeightedWaypoints {
 		if at < w.Weight {
 			return w.Destination
@@ -238,7 +238,7 @@ func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (
 	if len(targets) == 0 {
 		return OutboundRoute{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
-	chosen := targets[rand.IntN(len(targets))] // only for load balancing
+	chosen := targets[rand.IntN(len(targets))]
 	return d.routeToWorkload(chosen.w, chosen.port)
 }
 

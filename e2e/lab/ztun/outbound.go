@@ -61,7 +61,7 @@ func CaptureOutboundTrafficForCIDR(block netip.Prefix) error {
 
 // restoreIptables replaces the current iptables rules with rules.
 func restoreIptables(rules string) error {
-	cmd := exec.Command("iptables-restore") // finishes within milliseconds
+	cmd := exec.Command("iptables-restore")
 	cmd.Stdin = strings.NewReader(rules)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))

@@ -540,7 +540,7 @@ func compareFaultLogs(
 
 func readLogLines(t *testing.T, file string) []string {
 	t.Helper()
-	content, err := os.ReadFile(file) // the path is chosen by the test
+	content, err := os.ReadFile(file)
 	testutil.NoError(t, err)
 	return strings.Split(strings.TrimSpace(string(content)), "\n")
 }

@@ -200,7 +200,7 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 		}
 	}
 	req, err := http.NewRequest(method, "http://a"+path,
-		strings.NewReader(body)) // the client has a timeout
+		strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

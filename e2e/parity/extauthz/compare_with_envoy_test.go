@@ -191,7 +191,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 		reader = strings.NewReader(body)
 	}
 	req, err := http.NewRequest(method, "http://"+host+path+separator+"id="+id,
-		reader) // the client has a timeout
+		reader)
 	if err != nil {
 		return nil, err
 	}

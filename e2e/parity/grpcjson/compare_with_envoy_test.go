@@ -135,7 +135,7 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(b))),
-			b...)) // the message is short
+			b...))
 	}
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }

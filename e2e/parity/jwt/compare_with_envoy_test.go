@@ -147,7 +147,7 @@ func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	parts := strings.Split(request, " | ")
 	method, path, _ := strings.Cut(parts[0], " ")
-	r, err := http.NewRequest(method, "http://"+host+path, nil) // the client has a timeout
+	r, err := http.NewRequest(method, "http://"+host+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebyside.RequestOutcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		text, err := os.ReadFile(path) // the path is chosen by the test
+		text, err := os.ReadFile(path)
 		if err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}

@@ -185,7 +185,7 @@ var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	words := strings.Fields(request)
 	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1],
-		nil) // the client has a timeout
+		nil)
 	if err != nil {
 		return nil, err
 	}

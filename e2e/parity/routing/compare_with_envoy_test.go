@@ -109,7 +109,7 @@ func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 
 func sendRequest(client *http.Client, host, request string) (map[string]string, error) {
 	words := strings.Fields(request)
-	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil) // the client has a timeout
+	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,7 @@ func splitIntoTLSRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {
 		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))),
-			part...) // the record is short
+			part...)
 	}
 	return string(out)
 }

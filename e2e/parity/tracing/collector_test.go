@@ -75,7 +75,7 @@ func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRec
 	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) {
 		rec.recordExtAuthzCheck(r.Header.Get(testCaseNameHeader), r.Header)
 	})
-	server := &http.Server{Handler: mux} // a test server needs no timeouts
+	server := &http.Server{Handler: mux}
 	go func() { _ = server.Serve(web) }()
 	g := grpc.NewServer()
 	coltracepb.RegisterTraceServiceServer(g, &traceService{recorder: rec})

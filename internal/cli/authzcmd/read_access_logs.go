@@ -56,7 +56,7 @@ func (l *accessLogFlags) readLogFile(
 		if err != nil {
 			return err
 		}
-		defer func() { _ = f.Close() }() // opened read-only
+		defer func() { _ = f.Close() }()
 		name, log = file, io.Reader(f)
 	}
 	var firstErr error

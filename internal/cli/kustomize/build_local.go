@@ -101,7 +101,7 @@ func referencedFiles(k *types.Kustomization) (names []string) {
 
 func readKustomization(dir string) (*types.Kustomization, error) {
 	for _, name := range []string{"kustomization.yaml", "kustomization.yml", "Kustomization"} {
-		b, err := os.ReadFile(filepath.Join(dir, name)) // a path that the user supplied
+		b, err := os.ReadFile(filepath.Join(dir, name))
 		if os.IsNotExist(err) {
 			continue
 		}

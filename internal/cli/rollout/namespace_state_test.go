@@ -106,7 +106,7 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		}
 		log := t.TempDir() + "/calls"
 		err := RunKubectlSteps(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
-		calls, readErr := os.ReadFile(log) // a path that the test chose
+		calls, readErr := os.ReadFile(log)
 		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
 			t.Errorf("step %d fails: %v, %v, and these were done:\n%s", i, err, readErr, calls)
 		}

@@ -68,7 +68,7 @@ func ReadPath(root string) ([]File, error) {
 		if info, err := os.Stat(path); err != nil || info.IsDir() || path != root && !IsManifest(path) {
 			return err
 		}
-		b, err := os.ReadFile(path) // a path that the user supplied
+		b, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	want := renderFilterMarkdownTables()
 	if *updateDocs {
 		if err := os.WriteFile(filterReferencePath, []byte(intro+generatedSectionMarker+want),
-			0o644); err != nil { // The page is public.
+			0o644); err != nil {
 			t.Fatal(err)
 		}
 	} else if got != want {

@@ -31,7 +31,7 @@ type countingReader struct {
 
 func (in *countingReader) Read(p []byte) (int, error) {
 	n, err := in.source.Read(p)
-	in.bytesRead += uint64(n) // Never negative.
+	in.bytesRead += uint64(n)
 	if err != nil && err != io.EOF {
 		in.err = err
 	}
@@ -57,9 +57,9 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 	}
 	before := b.compressedInput.bytesRead
 	n, err := b.decode(p)
-	b.outputBytes += uint64(n) // Never negative.
+	b.outputBytes += uint64(n)
 	b.directionConfig.compressedBytes.Add(b.compressedInput.bytesRead - before)
-	b.directionConfig.uncompressedBytes.Add(uint64(n)) // Never negative.
+	b.directionConfig.uncompressedBytes.Add(uint64(n))
 	switch lib := &b.filter.library; {
 	case b.compressedInput.err != nil:
 		n, b.err = 0, b.compressedInput.err

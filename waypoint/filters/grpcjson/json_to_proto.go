@@ -173,7 +173,7 @@ func (e *jsonToProtoConverter) encodeLengthDelimitedField(number protowire.Numbe
 	}
 	e.nestingDepth--
 	e.protoOutput = slices.Insert(e.protoOutput, start,
-		binary.AppendUvarint(nil, uint64(len(e.protoOutput)-start))...) // a length is not negative
+		binary.AppendUvarint(nil, uint64(len(e.protoOutput)-start))...)
 	return nil
 }
 

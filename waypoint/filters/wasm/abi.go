@@ -64,7 +64,7 @@ func hostFunctions() map[string]hostFunction {
 			"o", func(in *moduleInstance, a []uint64) abiStatus {
 				return in.writeUint64(a[0], uint64(time.Now().UnixNano()))
 			},
-		}, // the time is after 1970
+		},
 		"proxy_set_tick_period_milliseconds": {"i", func(in *moduleInstance, a []uint64) abiStatus {
 			in.setOnTickTimerPeriod(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
@@ -233,7 +233,7 @@ func logMessage(in *moduleInstance, a []uint64) abiStatus {
 func getLogLevel(in *moduleInstance, a []uint64) abiStatus {
 	for i, l := range logLevels {
 		if in.plugin.log.Enabled(in, l) {
-			return in.writeUint32(a[0], uint32(i)) // a small index
+			return in.writeUint32(a[0], uint32(i))
 		}
 	}
 	return in.writeUint32(a[0], uint32(len(logLevels)))

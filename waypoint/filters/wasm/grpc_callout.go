@@ -199,7 +199,7 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 	end := finalGRPCResult(ctx, err)
 	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a rejected or reset stream has none
 	in.deliverGRPCEvent(token, false, end, onGRPCTrailingMetadata,
-		uint64(end.trailers.Len())) // never negative
+		uint64(end.trailers.Len()))
 	in.deliverGRPCClose(token, end)
 }
 

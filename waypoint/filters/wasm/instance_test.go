@@ -250,7 +250,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 		set++
 	}
 	for defined < maxMetricNameBytes && in.writeUint32(16, uint32(defined)) == statusOK &&
-		defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { // a small count
+		defineMetric(in, []uint64{0, 16, long, 8}) == statusOK {
 		defined++
 	}
 	if set > maxPropertyBytes/2000 || defined > maxMetricNameBytes/1000 {

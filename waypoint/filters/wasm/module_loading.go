@@ -194,7 +194,7 @@ func addSizeLimitHint(err error) error {
 }
 
 func readModuleFile(name string, limit int64) ([]byte, error) {
-	f, err := os.Open(name) // the path is from the configuration
+	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}

@@ -165,7 +165,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 func (s *crossPluginStore) sharedQueueIDByName(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name
-	})) // there are few queues
+	}))
 }
 
 func registerQueue(in *moduleInstance, a []uint64) abiStatus {

@@ -135,7 +135,7 @@ func countHeaders(h *message.Head) (n uint64) {
 	if h.Status != 0 {
 		n++
 	}
-	return n + uint64(h.Fields.Len()) // never negative
+	return n + uint64(h.Fields.Len())
 }
 
 // invokePluginHTTPCallback calls the Wasm plugin's callback e for headers, body

@@ -40,7 +40,7 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(buildDir) }() // best-effort cleanup
+	defer func() { _ = os.RemoveAll(buildDir) }()
 	r, err := newRunner(o, report)
 	if err != nil {
 		return err

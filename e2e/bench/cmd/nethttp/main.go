@@ -91,7 +91,7 @@ func loadTLS(dir string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	root, err := os.ReadFile(filepath.Join(dir, "root-cert.pem")) // path supplied by the user
+	root, err := os.ReadFile(filepath.Join(dir, "root-cert.pem"))
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	return func() (net.Conn, error) {
 		r, w := io.Pipe()
 		req, err := http.NewRequest(http.MethodConnect, "https://"+net.JoinHostPort(ip, "15008"),
-			r) // the tunnel outlives any one request
+			r)
 		if err != nil {
 			return nil, err
 		}

@@ -49,7 +49,7 @@ func updateResultsTable(page, dir string) error {
 	if err != nil {
 		return err
 	}
-	text, err := os.ReadFile(page) // the user chooses the path
+	text, err := os.ReadFile(page)
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,7 @@ func writeReport(o *commandFlags, r *authzbench.Report) error {
 		return err
 	}
 	if err := os.WriteFile(o.outFile, text.Bytes(),
-		0o644); err != nil { // the report is public
+		0o644); err != nil {
 		return err
 	}
 	results, err := r.CheckTargets()
@@ -143,7 +143,7 @@ func measureSubcommands(ctx context.Context, o *commandFlags, r *authzbench.Repo
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
+	defer func() { _ = os.RemoveAll(dir) }()
 	waypoint := filepath.Join(dir, "waypoint")
 	if _, err := goCommand(ctx, library, "build", "-o", waypoint, "./cmd/waypoint"); err != nil {
 		return err
@@ -197,7 +197,7 @@ func moduleDir(ctx context.Context, path string) (string, error) {
 // it.
 func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	var out bytes.Buffer
-	cmd := exec.CommandContext(ctx, "go", args...) // trusted arguments
+	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
 	// Kill the whole process group. If only go test is killed, the test binary
 	// keeps running and holds the output pipe open.
@@ -220,7 +220,7 @@ func benchstat(ctx context.Context, dir string, results []byte) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.Remove(file.Name()) }() // best-effort cleanup
+	defer func() { _ = os.Remove(file.Name()) }()
 	_, err = file.Write(results)
 	if err := errors.Join(err, file.Close()); err != nil {
 		return "", err
