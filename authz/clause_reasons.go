@@ -73,7 +73,7 @@ func (e *requestEvaluator) explainAndOrMismatch(
 // once, at the end.
 type mismatchReasonDeduplicator struct {
 	reasons                  []Reason
-	expectedValuesByReason   [][]string        // expected values of each reason
+	expectedValuesByReason   [][]string
 	indexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
 }
 

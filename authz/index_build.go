@@ -149,7 +149,7 @@ type policyIndexTreeBuilder struct {
 	approximateKeyCounts    []uint32 // two hashed rows; see counterSlotsForKeyHash
 	hashToCounterSlotMask   uint32
 	keysLeftBeforeSizeLimit int
-	policyGroupsToSplit     []policyGroupToSplit // groups that still need splitting
+	policyGroupsToSplit     []policyGroupToSplit
 	arenaForPolicyLists     sliceArena[int32]
 }
 

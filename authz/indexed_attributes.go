@@ -79,7 +79,7 @@ const (
 // each attribute is fetched, and each identity parsed, only once. Caches are
 // pooled.
 type requestAttributeCache struct {
-	attributes        []indexedRequestAttribute // the policy set's indexed attributes
+	attributes        []indexedRequestAttribute
 	valuesByAttribute [maxIndexedAttributes]requestAttributeValues
 	multiValueBuffer  []string // backs all multi-valued attributes
 }

@@ -39,7 +39,7 @@ type regexIgnoreCaseRewriter struct {
 	out                    strings.Builder
 	inCaseInsensitiveScope bool   // (?i) is in effect
 	savedIgnoreCaseFlags   []bool // inCaseInsensitiveScope from before each open group
-	sawIgnoreCaseFlag      bool   // the expression contains (?i)
+	sawIgnoreCaseFlag      bool
 }
 
 func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {

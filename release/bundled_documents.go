@@ -20,7 +20,7 @@ import (
 
 // A bundledFile is a file that is shipped with the binary.
 type bundledFile struct {
-	archivePath string // path within a release archive
+	archivePath string
 	installPath string // path in a Debian package; may be empty
 	data        []byte
 }

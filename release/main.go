@@ -42,7 +42,7 @@ func main() {
 type releaseBuilder struct {
 	checkoutDir string
 	outDir      string
-	workDir     string // temporary directory for this run
+	workDir     string
 	version     string
 	date        time.Time
 	targets     []targetPlatform

@@ -38,7 +38,7 @@ type telemetryOutputs struct {
 	accessLogServices   *accesslog.Services
 	tracing             *tracing.Provider
 	callerRateLimits    *callerlimit.RateLimiterStore
-	denialAndFailureLog *eventlog.RateLimitedLog // denials and failures
+	denialAndFailureLog *eventlog.RateLimitedLog
 	denialLogger        *rbac.DenialLogger
 	dryRuns             *rbac.DryRuns
 	failureLog          *diagnosis.Log

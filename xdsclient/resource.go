@@ -113,7 +113,7 @@ func messageName(typeURL string) protoreflect.FullName {
 // A Rejection reports that a resource was not applied, and why. All of its
 // fields are included in the NACK.
 type Rejection struct {
-	Name   string // the resource's name
+	Name   string
 	Field  string // path of the invalid field; may be empty
 	Reason string
 }

@@ -28,8 +28,8 @@ type subscription struct {
 	wantedNames map[string]bool
 
 	// The following fields describe the current stream.
-	initialRequestSent bool // the initial request has been sent
-	gotResponse        bool // a response has been received
+	initialRequestSent bool
+	gotResponse        bool
 	// initialVersionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
 	initialVersionsOmitted     bool

@@ -31,11 +31,11 @@ func badRequestf(format string, args ...any) *requestError {
 // A parsedRequest is an HTTP request that has been validated and converted for
 // policy evaluation.
 type parsedRequest struct {
-	authzRequest *authz.Request // input to the policies
+	authzRequest *authz.Request
 	// otherPathsToAuthorize lists additional request targets that policies must
 	// allow. See ambiguousPathForms.
 	otherPathsToAuthorize []string
-	nextHandlerRequest    *http.Request // passed to the next handler
+	nextHandlerRequest    *http.Request
 }
 
 // buildRequestForEachPathForm returns the request as it was sent, followed by

@@ -20,8 +20,8 @@ type ruleTranslator struct {
 	target                 *Target
 	policyNamespace        string
 	isAllowPolicy          bool
-	reasonsForDroppedParts []string // one for each part that istiod drops
-	overlyBroadValueNotes  []string // values that match more than intended
+	reasonsForDroppedParts []string
+	overlyBroadValueNotes  []string
 }
 
 // A ruleField holds one field of an AuthorizationPolicy rule together with its

@@ -28,7 +28,7 @@ const (
 type policyFilesSnapshot struct {
 	sources []manifest.SourceFile
 	digest  [sha256.Size]byte // hash of the names, contents and err
-	err     error             // errors from reading the files
+	err     error
 }
 
 // readSnapshot reads all policy files under paths into memory, so that later

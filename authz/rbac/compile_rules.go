@@ -77,7 +77,7 @@ type translatedRules struct {
 	// hasLogAction instead of action, policies and audit.
 	isMatcherTree    bool
 	matcherTreeRules []authz.Rule
-	hasLogAction     bool // at least one rule has action LOG
+	hasLogAction     bool
 }
 
 func (t *translatedRules) compile() (*authz.PolicySet, error) {

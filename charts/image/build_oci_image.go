@@ -25,10 +25,10 @@ import (
 )
 
 type imageOptions struct {
-	binariesPerArch  [][]byte // one per architecture
-	caBundle         []byte   // in PEM format; may be nil
-	imageReference   string   // repository:tag
-	requiredPlatform string   // required os/arch; if empty, any
+	binariesPerArch  [][]byte
+	caBundle         []byte // in PEM format; may be nil
+	imageReference   string // repository:tag
+	requiredPlatform string // required os/arch; if empty, any
 	creationTime     time.Time
 }
 

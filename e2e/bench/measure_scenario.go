@@ -146,7 +146,7 @@ type Sample struct {
 type scenarioRun struct {
 	lab                         *Lab
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
-	sharesCPUsWithLoadGenerator bool  // the load also runs on some of proxyCPUs
+	sharesCPUsWithLoadGenerator bool
 	proxy                       proxyproc.Proxy
 	proxyOnlyCopiesBytes        bool // see [proxyproc.ProxyKind.OnlyCopiesBytes]
 	target                      load.Target

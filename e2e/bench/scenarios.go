@@ -15,7 +15,7 @@ import (
 // A Scenario is a proxy configuration and the load to run against it.
 type Scenario struct {
 	Name         string
-	Description  string // shown in the report
+	Description  string
 	Policy       testmesh.AllowPolicyOptions
 	PortProtocol testmesh.PortProtocol
 	// AccessLog makes the proxy log each request to its standard output.

@@ -48,7 +48,7 @@ func telemetryScenarios() []Scenario {
 type telemetrySinks struct {
 	accessLogLineCounter *sink.LineCounter
 	spanCounter          *sink.SpanCounter
-	traceSamplePercent   float64 // percentage of requests that are traced
+	traceSamplePercent   float64
 }
 
 // startTelemetrySinks starts the access log and span receivers that the

@@ -240,8 +240,8 @@ func (l *recordingConn) Close() error                     { return nil }
 // fixture.
 type tcpSession struct {
 	net.Conn
-	unreadBytes []byte          // received but not yet returned
-	readErr     error           // the error that ended reading
+	unreadBytes []byte
+	readErr     error
 	pendingRead chan readResult // nil if no read is in flight
 }
 

@@ -46,7 +46,7 @@ type Mesh struct {
 	envoy     *realEnvoy // nil if clients use Waypoint
 
 	ca        *testmesh.CA
-	hboneAddr atomic.Pointer[string] // address of the proxy's HBONE port
+	hboneAddr atomic.Pointer[string]
 
 	appCAFile, appKeyFile string // see expandPlaceholders
 

@@ -23,7 +23,7 @@ type mutantTestBinary struct {
 	*sourcePackage
 	binaryPath               string
 	idByMutation             map[mutation]int
-	baselineRunsFastestFirst []*unmutatedTestRun // fastest first
+	baselineRunsFastestFirst []*unmutatedTestRun
 
 	// lastDetectingTestByFile maps each *sourceFile to the test that detected
 	// the most recent mutation in that file.

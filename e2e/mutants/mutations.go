@@ -12,10 +12,10 @@ import (
 // A mutation is a single change to the source of a file.
 type mutation struct {
 	file                   *sourceFile
-	node                   ast.Node // the node that is changed
+	node                   ast.Node
 	line                   int
 	kind                   string
-	startOffset, endOffset int // byte range that is replaced
+	startOffset, endOffset int
 	replacement            string
 	sourceLine             string // the original line, for display
 }

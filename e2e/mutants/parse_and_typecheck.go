@@ -28,7 +28,7 @@ type sourceFile struct {
 	src                 []byte
 	syntax              *ast.File
 	tokenFile           *token.File
-	syntaxWithoutBodies *ast.File // syntax without function bodies
+	syntaxWithoutBodies *ast.File
 }
 
 func loadSourcePackage(

@@ -26,7 +26,7 @@ type loggedRequest struct {
 	ignoredToken  bool // no RequestAuthentication verifies that token
 	requestID     string
 	status        int
-	respondingPod string // the pod that responded, if any
+	respondingPod string
 	latency       time.Duration
 	err           error
 	logEntry      accessLogEntry
@@ -39,7 +39,7 @@ type accessLogEntry struct {
 	ResponseCodeDetails string `json:"details"`
 	ResponseFlags       string `json:"flags"`
 	Route               string `json:"route"`
-	FailureReason       string `json:"failure"` // the reason, if the request failed
+	FailureReason       string `json:"failure"`
 	TroubleshootingHint string `json:"look_at"`
 	AuthzResult         string `json:"authz_result"`
 	AuthzReason         string `json:"authz_reason"`
@@ -57,8 +57,8 @@ type requestLog struct {
 	done          chan struct{}
 
 	mu                        sync.Mutex
-	requestsAwaitingLogEntry  map[string]*loggedRequest    // seen by the client, not yet logged
-	logEntriesAwaitingRequest map[string]accessLogEntry    // logged, not yet seen by the client
+	requestsAwaitingLogEntry  map[string]*loggedRequest
+	logEntriesAwaitingRequest map[string]accessLogEntry
 	watchers                  map[chan *loggedRequest]bool // receivers of completed records
 }
 

@@ -106,10 +106,10 @@ type runningDemo struct {
 	mesh           atomic.Pointer[manifests.Mesh]
 	files          []manifests.File // as last read, even if they were invalid
 	xdsResources   controlplane.Resources
-	xdsPublishTime time.Time     // when resources were published
+	xdsPublishTime time.Time
 	ready          chan struct{} // closed once the waypoint is configured
-	waypointPodIP  netip.Addr    // IP address of the waypoint pod
-	closers        []func()      // in start order
+	waypointPodIP  netip.Addr
+	closers        []func() // in start order
 }
 
 // startEnvironment starts all components of the demo and waits until the

@@ -204,7 +204,7 @@ type File struct {
 
 	mu                     sync.Mutex
 	buf                    []byte // lines waiting to be written
-	unreportedDroppedLines uint64 // lines dropped since the last report
+	unreportedDroppedLines uint64
 	closed                 bool
 	flushTimerSet          bool // since the last flush
 

@@ -26,7 +26,7 @@ type QueueOptions[T any] struct {
 	// single goroutine.
 	Send  func(ctx context.Context, batch []T) error
 	Close func()
-	Size  func(T) int // returns an item's size in bytes
+	Size  func(T) int
 
 	// Buffer limits the items that are queued or being sent. Further items are
 	// dropped.
@@ -83,8 +83,8 @@ type Queue[T any] struct {
 	unreportedDrops        uint64          // drops not yet passed to LossLogger
 	senderRunning          bool
 	closed                 bool
-	cancelSend             context.CancelFunc // aborts the send in progress
-	done                   chan struct{}      // closed when the goroutine exits
+	cancelSend             context.CancelFunc
+	done                   chan struct{} // closed when the goroutine exits
 }
 
 type queuedItem[T any] struct {

@@ -53,7 +53,7 @@ type jsonNode interface {
 type objectNode struct{ fields []objectField }
 
 type objectField struct {
-	quotedKeyWithColon string // quoted and followed by a colon
+	quotedKeyWithColon string
 	value              jsonNode
 }
 

@@ -13,7 +13,7 @@ import (
 type exemplar struct {
 	traceID        string
 	durationMillis uint64
-	unixMillis     int64 // Unix time in milliseconds
+	unixMillis     int64
 }
 
 // bucketExemplars holds the most recent exemplar for each bucket of a duration

@@ -35,9 +35,9 @@ func wantsOpenMetrics(h http.Header) bool {
 // go_memstats_alloc_bytes_total.
 type openMetricsWriter struct {
 	w               io.Writer
-	seenFamilies    map[string]bool // family names already written
-	partialLine     []byte          // input after the last newline
-	pendingHelpLine []byte          // HELP line waiting for its TYPE line
+	seenFamilies    map[string]bool
+	partialLine     []byte // input after the last newline
+	pendingHelpLine []byte // HELP line waiting for its TYPE line
 	outputBuf       []byte
 }
 

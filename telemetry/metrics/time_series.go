@@ -71,7 +71,7 @@ type timeSeriesGroup struct {
 	isOverflow     bool        // counts requests beyond MaxSeries
 	deleted        atomic.Bool // expired and removed by a sweep
 
-	lastUsedUnixSeconds atomic.Int64 // Unix time in seconds
+	lastUsedUnixSeconds atomic.Int64
 	openConns           atomic.Int64 // open TCP connections prevent expiry
 	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
 }

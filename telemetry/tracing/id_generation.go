@@ -12,8 +12,8 @@ import (
 // one ID keeps its whole batch in memory.
 type randomIDPool struct {
 	idLength                int
-	generateConcatenatedIDs func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
-	unusedIDs               sync.Pool                    // *string: the rest of a batch
+	generateConcatenatedIDs func(g *rand.ChaCha8) string
+	unusedIDs               sync.Pool // *string: the rest of a batch
 }
 
 func newIDPool(length int, fill func(g *rand.ChaCha8) string) *randomIDPool {

@@ -110,9 +110,9 @@ func parseTraceID(s string) (high, low uint64, ok bool) {
 // headers: a parent span and a sampling decision. Either may be missing.
 type incomingTraceContext struct {
 	parentSpan                 spanContext
-	hasParent                  bool // whether parent is set
+	hasParent                  bool
 	sampled                    *bool
-	usesB3SingleHeader         bool // received in the single b3 header
+	usesB3SingleHeader         bool
 	hasTracestateWithoutParent bool // tracestate without a valid traceparent
 }
 

@@ -70,8 +70,8 @@ type Provider struct {
 
 	mu                sync.Mutex
 	exporters         map[string]*refCountedSpanExporter
-	lastWarningTimes  map[string]time.Time // when each warning was last logged
-	drainingExporters sync.WaitGroup       // released exporters that are still sending
+	lastWarningTimes  map[string]time.Time
+	drainingExporters sync.WaitGroup // released exporters that are still sending
 }
 
 // NewProvider returns a Provider that has no exporters yet.

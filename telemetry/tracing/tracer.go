@@ -46,7 +46,7 @@ type Tracer struct {
 	propagationDisabled        bool
 	addsVerboseEvents          bool
 	traceID128Bit              bool
-	traceIDsStartWithTimestamp bool // trace IDs start with a timestamp
+	traceIDsStartWithTimestamp bool
 	sharedSpanContext          bool
 
 	rootSpansPerMinute uint32 // 0 means no limit

@@ -69,9 +69,9 @@ func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Rege
 type seriesFilterWriter struct {
 	http.ResponseWriter
 	pattern                 *regexp.Regexp
-	partialLine             []byte // the line read so far
+	partialLine             []byte
 	pendingCommentLines     []byte // held until a series of the family matches
-	lastLineWasMetricSample bool   // the previous line was a series
+	lastLineWasMetricSample bool
 }
 
 // Write forwards the lines in b that pass the series filter to the underlying

@@ -38,7 +38,7 @@ type Cluster struct {
 	outlierCheckPending atomic.Bool
 	pendingRequests     pendingRequestQueue
 
-	activeDials atomic.Int64 // connection attempts in progress
+	activeDials atomic.Int64
 	// slowDialThresholdTicks is the number of liveness ticks that a dial may
 	// take before its host is considered unreachable. Zero means the default of
 	// one second.
@@ -49,7 +49,7 @@ type Cluster struct {
 		ticks  int
 	}
 
-	roundRobinCounter atomic.Uint64 // the round robin position
+	roundRobinCounter atomic.Uint64
 	Stats             Stats
 }
 

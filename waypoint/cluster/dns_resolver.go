@@ -86,7 +86,7 @@ func (r *ttlReportingDNSResolver) lookup(
 type ttlRecorder struct {
 	mu                 sync.Mutex
 	hasTTL             bool
-	shortestTTLSeconds uint32 // in seconds
+	shortestTTLSeconds uint32
 }
 
 func (t *ttlRecorder) shortestTTL() time.Duration {

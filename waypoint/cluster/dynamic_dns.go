@@ -56,9 +56,9 @@ type dnsCacheEntry struct {
 	// lookupDone is closed when the lookup in progress ends. It is nil if no
 	// lookup is in progress.
 	lookupDone   chan struct{}
-	hasAddresses bool      // the host has addresses
-	err          error     // error of the last lookup
-	expiresAt    time.Time // when the last result expires
+	hasAddresses bool
+	err          error
+	expiresAt    time.Time
 	lastUsedAt   time.Time
 }
 

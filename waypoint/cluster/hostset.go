@@ -13,7 +13,7 @@ type loadBalancerHostSet struct {
 	hosts             []*Host
 	totalWeight       uint64
 	cumulativeWeights []uint64 // prefix sums of the hosts' weights
-	weightGCD         uint64   // greatest common divisor of the weights
+	weightGCD         uint64
 	// newestHostAddedAt is the time at which the most recent host joined the
 	// cluster.
 	newestHostAddedAt time.Time

@@ -33,13 +33,13 @@ type HTTP2Pool struct {
 
 	mu                   sync.Mutex
 	connGroupsByPoolKey  map[string]*destinationConnGroup
-	connsAwaitingPingAck []*pooledHTTP2Conn // awaiting a PING acknowledgment
+	connsAwaitingPingAck []*pooledHTTP2Conn
 	closed               bool
 }
 
 type destinationConnGroup struct {
 	pooledConns           []*pooledHTTP2Conn
-	pendingDials          int // connections being dialed
+	pendingDials          int
 	callersWaitingForConn []chan struct{}
 }
 

@@ -128,7 +128,7 @@ type hostLivenessHistory struct {
 	inFlightRequestsAtLastCheck int64
 	// Started count per tick, latest first.
 	recentRequestCounts [livenessTicksPerSecond + 1]uint64
-	hasBeenCheckedOnce  bool // at least one tick has run
+	hasBeenCheckedOnce  bool
 	// The Host's value at the last tick.
 	requestCountAtLastResponse uint64
 	// Responded between the last two ticks.
@@ -141,8 +141,8 @@ type hostLivenessHistory struct {
 		own, all        requestAndResponseCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	areTunnelPingsUnanswered bool // its tunnel connections ignore PINGs
-	ticksWithoutResponse     int  // ticks with requests but no response
+	areTunnelPingsUnanswered bool
+	ticksWithoutResponse     int
 	// nextPingDueAtTick is the value of ticksWithoutResponse after which a PING
 	// is sent or its result is checked.
 	nextPingDueAtTick    int

@@ -77,7 +77,7 @@ type outlierState struct {
 	responseCounts, connectAttempts outlierDetectionCounters
 
 	// The remaining fields are guarded by Cluster.mu.
-	ejectionMultiplier int // multiplies the base ejection time
+	ejectionMultiplier int
 	ejectedUntil       time.Time
 }
 

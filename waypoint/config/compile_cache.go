@@ -30,11 +30,11 @@ type compiledResourceCache struct {
 	internalListenerClusters map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
 	clustersAwaitingSecrets    map[string]bool
-	clustersWithIssuesToReport map[string]bool // clusters with faults to report
+	clustersWithIssuesToReport map[string]bool
 	// Number of clusters using each secret.
 	secretRefCounts map[SecretRef]int
 
-	clustersByEDSName map[string][]string // cluster names by assignment name
+	clustersByEDSName map[string][]string
 	// previousEDSSubscriptions holds the assignments whose use may have changed
 	// since the last call to [Compiler.EDSChanges], and whether each was in use
 	// at that time.

@@ -55,7 +55,7 @@ type endpointBuilder struct {
 	cluster               *compiled.Cluster
 	dependencyRecorder    *dependencyRecorder
 	seenEndpointKeys      map[string]bool // as in Envoy, the first duplicate wins
-	clusterHasOneEndpoint bool            // the assignment has exactly one endpoint
+	clusterHasOneEndpoint bool
 }
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if

@@ -32,7 +32,7 @@ type matcherCompiler struct {
 	*configCompilation
 	listener            *compiledListener               // owner of the matcher
 	chainsByName        map[string]*compiledFilterChain // the first chain with each name
-	hasUniqueChainNames bool                            // no two chains have the same name
+	hasUniqueChainNames bool
 	decoder             *protoAnyDecoder
 	listenerBeingBuilt  *compiled.InternalListener
 	// chainSelectionErrors describes the leaves that cannot be represented or

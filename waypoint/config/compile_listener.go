@@ -21,9 +21,9 @@ import (
 // internal listener that only sends connections into a CONNECT tunnel has a
 // [tunnelingListener] instead of chains.
 type compiledListener struct {
-	serializedProtoChunks [][]byte // the serialized Listener
+	serializedProtoChunks [][]byte
 	chains                []*compiledFilterChain
-	chainsWithProblems    []*compiledFilterChain // the chains whose hasProblems is true
+	chainsWithProblems    []*compiledFilterChain
 
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener

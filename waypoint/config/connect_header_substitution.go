@@ -20,8 +20,8 @@ type substitutionFormatString []formatStringSegment
 
 type formatStringSegment struct {
 	literal  string
-	operator string   // empty for a literal
-	args     []string // the operator's arguments
+	operator string // empty for a literal
+	args     []string
 }
 
 // parseFormatString parses s. It returns an error for operators whose values

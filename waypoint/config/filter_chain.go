@@ -34,8 +34,8 @@ type compiledFilterChain struct {
 
 	name                string
 	tls                 *compiled.ServerTLS
-	isDefault           bool // default_filter_chain
-	hasFilterChainMatch bool // filter_chain_match is set
+	isDefault           bool
+	hasFilterChainMatch bool
 	failedValidation    bool // rejected by a ResourceValidator
 	secrets             []SecretRef
 	// clusterNames lists the destination clusters that the chain's

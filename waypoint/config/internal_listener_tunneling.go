@@ -34,7 +34,7 @@ type tunnelingListener struct {
 	// err, if non-nil, is the reason why the forwarder cannot be used.
 	err error
 
-	hasOriginalDstFilter    bool // has the original_dst listener filter
+	hasOriginalDstFilter    bool
 	filterStateEntries      []filterStateEntry
 	authorityHeaderTemplate substitutionFormatString
 	connectHeaders          []connectHeader
@@ -70,8 +70,8 @@ type connectTunnelCluster struct {
 	clusterSettings          *compiledClusterSettings
 	transportSocket          *transportSocket
 	targetInternalListener   *tunnelingListener // set for an internal endpoint
-	internalEndpointMetadata *corev3.Metadata   // metadata of the internal endpoint
-	endpointHostPort         string             // set for a socket endpoint
+	internalEndpointMetadata *corev3.Metadata
+	endpointHostPort         string // set for a socket endpoint
 
 	serializedLoadAssignment []byte // the EDS resource with the endpoint
 }

@@ -17,7 +17,7 @@ var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_
 // listener.
 type serializedFilterChain struct {
 	bytesWithProtobufTag []byte // includes the tag and length
-	tagAndLengthSize     int    // size of the tag and length
+	tagAndLengthSize     int
 	// nameHash and valid are set by a ResourceValidator. nameHash is the hash
 	// of the chain's name.
 	nameHash         uint64

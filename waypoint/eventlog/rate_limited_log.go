@@ -85,8 +85,8 @@ type EventGroupCounter struct {
 	countSinceLastLine      int
 	nextEventToLog          LoggableEvent // for the next line
 	wasSampleEventRequested bool          // until the next line is written
-	lastLoggedAt            time.Time     // time of the last line
-	lastLogTimeForCause     *time.Time    // shared by kinds with this cause and reason
+	lastLoggedAt            time.Time
+	lastLogTimeForCause     *time.Time // shared by kinds with this cause and reason
 }
 
 // An EventGroupSummary describes all events so far that have the same
@@ -95,7 +95,7 @@ type EventGroupCounter struct {
 type EventGroupSummary struct {
 	Key               EventGroupKey
 	LatestSampleEvent LoggableEvent
-	Count             uint64 // total number of events
+	Count             uint64
 	LastEventAt       time.Time
 }
 

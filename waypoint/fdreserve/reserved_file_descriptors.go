@@ -21,7 +21,7 @@ import (
 // A ConnLimiter keeps some of the process's file descriptors free by rejecting
 // new connections when few descriptors are left.
 type ConnLimiter struct {
-	RejectedConns atomic.Uint64 // number of rejected connections
+	RejectedConns atomic.Uint64
 
 	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
 	// of it that connections may use. Both are 0 if the limit is unknown.

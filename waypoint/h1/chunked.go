@@ -12,7 +12,7 @@ type chunkDecoder struct {
 	state                chunkState
 	remainingChunkBytes  int64 // unconsumed data bytes of this chunk
 	sizeDigitCount       int
-	sizeLineLen          int   // length of the current size line
+	sizeLineLen          int
 	framingOverheadBytes int64 // see maxChunkOverhead
 }
 

@@ -31,7 +31,7 @@ type ClientConn struct {
 	stream
 	request            requestInfo
 	gotInterim         bool // a 1xx response arrived in this exchange
-	hasStartedExchange bool // at least one exchange was started
+	hasStartedExchange bool
 }
 
 // NewClientConn returns a ClientConn that takes ownership of c.

@@ -20,7 +20,7 @@ type messageReader struct {
 	reservedBytes int64       // held from opts.Budget for this exchange
 
 	bodyKind               bodyKind
-	remainingBodyBytes     int64 // bytes left in a fixed-length body
+	remainingBodyBytes     int64
 	decoder                chunkDecoder
 	trailerEndSearchOffset int   // see findHeaderSectionEnd
 	headerScanPos          int   // scan position in the next header block
@@ -28,7 +28,7 @@ type messageReader struct {
 	err                    error // sticky error for Read, including io.EOF
 
 	hasStartedReadingBody singleWriterAtomicBool // a body byte has been returned
-	isMessageFullyRead    singleWriterAtomicBool // the message is complete
+	isMessageFullyRead    singleWriterAtomicBool
 	// hasBodyFramingError is true if the body was malformed or truncated, so
 	// that later bytes on the connection are meaningless.
 	hasBodyFramingError singleWriterAtomicBool

@@ -22,11 +22,11 @@ type messageWriter struct {
 	buf  *connBuffer // buffered headers, or nil
 
 	bodyKind           bodyKind
-	remainingBodyBytes int64 // bytes left in a fixed-length body
-	headersWritten     bool  // the final headers have been written
+	remainingBodyBytes int64
+	headersWritten     bool
 	err                error
 
-	isMessageFullyWritten singleWriterAtomicBool // the message is complete
+	isMessageFullyWritten singleWriterAtomicBool
 }
 
 // beginMessage prepares w for the next message.

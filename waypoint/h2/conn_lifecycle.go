@@ -13,7 +13,7 @@ import (
 // lifecycleState holds the deadlines and keepalive state that drive the
 // connection's single timer. It is guarded by Conn.mu.
 type lifecycleState struct {
-	settingsReceived      bool      // the peer's first SETTINGS arrived
+	settingsReceived      bool
 	settingsSentAt        time.Time // zero once acknowledged
 	lastKeepaliveAt       time.Time
 	pingSentAt            time.Time // zero if no keepalive is outstanding

@@ -13,23 +13,23 @@ import (
 // A frameReader holds the state of a connection's receiving half. Only the
 // goroutine that runs [Conn.Serve] uses it.
 type frameReader struct {
-	remainingPreface string // the part of the preface still expected
-	settingsReceived bool   // the peer's first SETTINGS arrived
+	remainingPreface string
+	settingsReceived bool
 
 	currentDataFrame   dataFrame
 	currentHeaderBlock headerBlock
 	decoder            *hpack.Decoder
 
 	ackedInitialWindowSize  int64 // as last acknowledged by the peer
-	connRecvWindow          int64 // the connection's receive window
-	pendingConnWindowUpdate int64 // connection credit owed to the peer
+	connRecvWindow          int64
+	pendingConnWindowUpdate int64
 
 	streamsToWake             []*Stream // woken at the end of the batch
-	bytesQueuedInReadBatch    int64     // queued during the current batch
-	bytesQueuedSinceLastYield int64     // queued since the reader last yielded
-	numHandlersStarted        int       // for new and suspended streams
-	bytesReadWithoutCopy      int64     // read directly; see enqueueZeroCopyBuffer
-	settingsAcked             bool      // the peer acknowledged local SETTINGS
+	bytesQueuedInReadBatch    int64
+	bytesQueuedSinceLastYield int64
+	numHandlersStarted        int   // for new and suspended streams
+	bytesReadWithoutCopy      int64 // read directly; see enqueueZeroCopyBuffer
+	settingsAcked             bool
 	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
 	// the peer acknowledged the stream limit.
 	streamsRefusedBeforeSettingsAck int
@@ -42,7 +42,7 @@ type frameReader struct {
 type dataFrame struct {
 	isPartiallyRead       bool
 	stream                *Stream // nil if the payload is discarded
-	remainingPayloadBytes int     // payload bytes not yet read
+	remainingPayloadBytes int
 	padding               int
 	endStream             bool
 	canReadZeroCopy       bool // unpadded and at least minZeroCopyBytes

@@ -26,25 +26,25 @@ type frameWriter struct {
 
 	vectoredWriteTransport LargeBodyTransport // nil if the transport cannot write blocks
 	queuedZeroCopyChunks   []zeroCopyPayload  // sorted by offset in buf
-	reusableZeroCopyList   []zeroCopyPayload  // reusable backing array for blocks
-	queuedZeroCopyBytes    int                // total size of blocks
-	vectoredWriteBufs      [][]byte           // scratch space of the writer
+	reusableZeroCopyList   []zeroCopyPayload
+	queuedZeroCopyBytes    int      // total size of blocks
+	vectoredWriteBufs      [][]byte // scratch space of the writer
 
-	nextBufferSizeHint     int                 // in bytes; sizes the next buffer
-	queuedControlFrames    int                 // control frames in buf
-	connSendWindow         int64               // the connection's send window
+	nextBufferSizeHint     int // in bytes; sizes the next buffer
+	queuedControlFrames    int
+	connSendWindow         int64
 	sendWindowFairness     perStreamSendLimits // how streams share the window
 	announcedInitialWindow initialWindowSetting
 	blockedDataWriters     int // streams waiting on dataWritableCond
 
-	peerInitialWindow         int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
+	peerInitialWindow         int64
 	peerMaxFrameSize          int
-	peerAllowsExtendedConnect bool // the peer accepts extended CONNECT
+	peerAllowsExtendedConnect bool
 
 	headerEncoder headerEncoder
 	inlineWrites  inlineWriteState
 
-	writerSleeping      bool      // the writer is waiting on writerCond
+	writerSleeping      bool
 	writerCond          sync.Cond // signals work for the writer
 	dataWritableCond    sync.Cond // signals room in buf and window credit
 	headersWritableCond sync.Cond // signals room in buf

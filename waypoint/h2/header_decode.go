@@ -29,7 +29,7 @@ type headerBlock struct {
 	fragments         []byte
 	kind              headerBlockKind
 	streamID          uint32
-	endStream         bool // END_STREAM is set
+	endStream         bool
 	stream            *Stream
 	continuationCount int
 	// resetCode is the code with which the stream is reset after a discarded

@@ -182,7 +182,7 @@ func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-bas
 type initialWindowSetting struct {
 	size                  int64 // value in the last SETTINGS sent
 	isAwaitingSettingsAck bool  // the peer has not acknowledged size
-	deltaFromPreviousSize int64 // size minus the previous value
+	deltaFromPreviousSize int64
 	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
 	// opened with the new size. Streams with lower IDs started with the
 	// previous size.

@@ -42,7 +42,7 @@ type rttEstimator struct {
 	probePending           atomic.Bool     // a probe awaits its acknowledgment
 	noDataSinceLastPingAck atomic.Bool     // no DATA since the last probe's ack
 
-	transportRTT          atomic.Int64 // last value reported by the transport
+	transportRTT          atomic.Int64
 	nextSocketRTTPollTime atomic.Int64 // relative to Conn.startTime
 }
 

@@ -75,7 +75,7 @@ type streamReceiveState struct {
 	handlerSuspension  idleHandlerState
 	isHandlerSuspended atomic.Bool // resumeHandler is set
 
-	headersHaveEndStream   bool // no body follows head
+	headersHaveEndStream   bool
 	responseStarted        bool // client only; headers have arrived
 	endStream              bool // received; data may still be queued
 	readClosed             bool // the local side has stopped reading
@@ -114,7 +114,7 @@ type streamSendState struct {
 	// framesReceivedAtStartOfReply is the value of Stream.dataFramesReceived
 	// when the latest reply began.
 	framesReceivedAtStartOfReply uint32
-	windowUpdateReceived         bool // at least one WINDOW_UPDATE arrived
+	windowUpdateReceived         bool
 
 	headersSent           bool // excludes 1xx responses
 	sentData              bool // at least one byte of the body was written

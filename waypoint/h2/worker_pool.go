@@ -20,8 +20,8 @@ type WorkerPool struct {
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
 	idleWorkers                []chan workerPoolTask
-	minIdleWorkersSinceCleanup int  // lowest len(idle) since the last trim
-	trimScheduled              bool // a call to trimIdle is pending
+	minIdleWorkersSinceCleanup int // lowest len(idle) since the last trim
+	trimScheduled              bool
 	closed                     bool
 }
 

@@ -12,7 +12,7 @@ import (
 // PeerInfo is the workload metadata that the proxy at the far end of a tunnel
 // sent in its response to CONNECT.
 type PeerInfo struct {
-	Baggage string // the value of the baggage header
+	Baggage string
 	// Identity is the URI SAN in the peer certificate of the connection that
 	// carries the tunnel.
 	Identity string

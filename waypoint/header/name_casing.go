@@ -19,8 +19,8 @@ type CaseFormat struct {
 // are written in HTTP/1.1. A nil NameCasing selects lower case. It is immutable
 // once built, so copies of a message may share it.
 type NameCasing struct {
-	originalByLowerName map[string]string // keyed by lower-case name
-	properCase          bool              // write other names Like-This
+	originalByLowerName map[string]string
+	properCase          bool // write other names Like-This
 }
 
 // TitleCaseHeaderNames is a [NameCasing] that capitalizes each word of every

@@ -36,7 +36,7 @@ type serviceCounters struct {
 	deniedCount               atomic.Uint32
 
 	pointRingBuffer         [PointsPerSeries]TrafficSample
-	sampleCount             int // points appended so far
+	sampleCount             int
 	intervalsWithoutTraffic int // consecutive points without traffic
 	configChangeTimes       []time.Time
 }

@@ -55,7 +55,7 @@ var retriableCodes = []codes.Code{
 // issuedCerts holds the certificate chain and the root bundle that the CA
 // returned.
 type issuedCerts struct {
-	chainPEM, rootBundlePEM []byte // PEM
+	chainPEM, rootBundlePEM []byte
 }
 
 // requestCertificate sends csr to the CA and returns the issued certificates.

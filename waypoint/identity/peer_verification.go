@@ -48,7 +48,7 @@ type peerVerifier struct {
 	trustedRootPool  *x509.CertPool
 	trustedRootCerts []*x509.Certificate
 	domainRoots      trustDomainRoots // nil if all anchors apply to all domains
-	unparsableRoots  []string         // unparsable certificates in trusted_ca
+	unparsableRoots  []string
 	// sanMatchers accepts a certificate if any matcher matches. If it is empty,
 	// all names are accepted.
 	sanMatchers      []sanMatcher

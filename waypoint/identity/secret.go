@@ -35,7 +35,7 @@ type secretVersion struct {
 	certificate *tls.Certificate // nil for a validation context
 
 	validationContext *tlsv3.CertificateValidationContext // nil for a certificate
-	unparsableRoots   []string                            // roots that could not be parsed
+	unparsableRoots   []string
 	// nil if all anchors apply to all domains.
 	rootsByTrustDomain trustDomainRoots
 }

@@ -62,7 +62,7 @@ type SecretStore struct {
 type currentSecretHolder struct {
 	name                string
 	current             atomic.Pointer[secretVersion]
-	isNeededByTLSConfig atomic.Bool           // set when a TLS context needs the secret
+	isNeededByTLSConfig atomic.Bool
 	notReadyErr         atomic.Pointer[error] // reason that the secret is not ready
 }
 

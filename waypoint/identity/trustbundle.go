@@ -16,7 +16,7 @@ type rootCertSources struct {
 	// caRootCertsPEM holds the issuer's roots, or the roots of all trust
 	// domains, in PEM form.
 	caRootCertsPEM     string
-	meshConfigRootsPEM []string // roots added by the mesh configuration
+	meshConfigRootsPEM []string
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
 	// domainNamesAndRootsToHash holds the name and the roots of each trust

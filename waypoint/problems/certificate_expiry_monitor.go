@@ -18,7 +18,7 @@ import (
 // lifetime.
 type CertificateMonitor struct {
 	Store          *identity.SecretStore
-	ProxyStartTime time.Time // when the waypoint started
+	ProxyStartTime time.Time
 }
 
 // certExpiryWarningDivisor sets when the proxy warns that its certificate has

@@ -186,12 +186,12 @@ type Forward struct {
 	PrefixRewrite     string         // replaces the matched part of the path
 	RegexRewrite      *RegexRewrite  // applied to the path before the query
 	PathFormat        *format.Format // path_rewrite; ignored if it evaluates to ""
-	HostRewrite       string         // host_rewrite_literal
+	HostRewrite       string
 	AutoHostRewrite   bool           // use the endpoint's DNS name
 	HostRewriteHeader string         // lower case
 	HostPathRegex     *RegexRewrite  // host_rewrite_path_regex
 	HostFormat        *format.Format // host_rewrite, with format operators
-	AppendXFH         bool           // append_x_forwarded_host
+	AppendXFH         bool
 
 	// HashPolicies holds the compiled hash_policy entries. See [Forward.Hash].
 	HashPolicies []HashPolicy

@@ -55,8 +55,8 @@ func (o *Inspector) ReadClientHello() (Hello, error) {
 // A helloParser reassembles a ClientHello that may be split across any number
 // of reads and TLS records.
 type helloParser struct {
-	offset               int    // first byte that has not been parsed
-	recordBytesRemaining int    // bytes left in the current record
+	offset               int // first byte that has not been parsed
+	recordBytesRemaining int
 	handshakeMessage     []byte // so far, without record headers
 }
 

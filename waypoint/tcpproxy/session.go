@@ -88,8 +88,8 @@ type Session struct {
 	telemetryRecord telemetry.Record
 
 	accessLogMetadata logMetadata
-	connectErr        error         // why no upstream was reached
-	failedHost        *cluster.Host // the host that could not be reached
+	connectErr        error // why no upstream was reached
+	failedHost        *cluster.Host
 
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
@@ -104,7 +104,7 @@ type Session struct {
 	clientHelloTimeout       time.Duration          // 0 if the ClientHello is not inspected
 	serverName               atomic.Pointer[string] // from the inspected ClientHello
 	bytesReceived, bytesSent atomic.Uint64
-	lastActivityUnixNanos    atomic.Int64 // in Unix nanoseconds
+	lastActivityUnixNanos    atomic.Int64
 
 	mu                          sync.Mutex
 	upstream                    message.TransportConn

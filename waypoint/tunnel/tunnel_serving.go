@@ -169,12 +169,12 @@ func hasCanonicalPort(text string) bool {
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
 	server                 *Server
-	authzStateOfCONNECT    *exchange.TunnelAuthzState // of the CONNECT request
+	authzStateOfCONNECT    *exchange.TunnelAuthzState
 	connInfo               filter.Conn
 	listenerName           string
 	authority              string
 	protocol               compiled.SniffedProtocol
-	clientSentDataOrClosed atomic.Bool             // the client sent data or disconnected
+	clientSentDataOrClosed atomic.Bool
 	httpConn               exchange.DownstreamConn // used only for HTTP
 
 	// internalListener and filterChainsByProtocol are the results of routing

@@ -190,9 +190,9 @@ type JWTRuleSettings struct {
 	DisplayName          string // names the rule in messages
 	Issuer               string
 	Audiences            []string
-	SpaceDelimitedClaims []string // claims to split into lists
-	ForwardsToken        bool     // the next proxy sees the token too
-	TokenRequired        bool     // requests without the token are rejected
+	SpaceDelimitedClaims []string
+	ForwardsToken        bool
+	TokenRequired        bool
 	tokenLocations       []jwtrule.Location
 	claimHeaders         []*securityv1beta1.ClaimToHeader
 	missesToken          bool // the token is not in tokenLocations

@@ -47,11 +47,11 @@ type linter struct {
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	positionInInput        int // index in the input
+	positionInInput        int
 	targetRefs             []istio.Object
 	expandedRules          []dnf.ExpandedRule
 	disabledLintRules      []string
-	hasErrorFinding        bool // an Error finding was reported
+	hasErrorFinding        bool
 	dryRun                 bool
 	keyForGroupingByAction string
 	// targetsItAlwaysAppliesTo lists the targets that the policy is certain to

@@ -19,7 +19,7 @@ import (
 // result always means "not proved", not "disproved".
 type policyRuleComparer struct {
 	target       istio.Target
-	matcherCache map[string]dnf.Matcher // compiled constraints
+	matcherCache map[string]dnf.Matcher
 }
 
 // maxCachedMatchers limits the number of compiled matchers that a

@@ -16,9 +16,9 @@ import (
 // Service. Its readObject function decodes the rest of an object after
 // apiVersion, kind and metadata have been decoded.
 type kubeKindReader struct {
-	apiGroup            string   // API group
-	supportedVersions   []string // supported API versions
-	clusterScoped       bool     // objects have no namespace
+	apiGroup            string
+	supportedVersions   []string
+	clusterScoped       bool
 	extraTopLevelFields []string // other than metadata, spec and status
 	readObject          func(r *manifestReader, o *kubeObject)
 	// affectsWherePoliciesApply is true if objects of this kind determine where

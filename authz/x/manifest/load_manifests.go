@@ -108,13 +108,13 @@ type inputFileWalker struct {
 	// visitedRealDirs holds the visited directories with symbolic links
 	// resolved, to detect cycles.
 	visitedRealDirs map[string]bool
-	fileCount       int   // files found so far
-	totalBytes      int64 // size of the input so far
+	fileCount       int
+	totalBytes      int64
 
 	foundFiles             []pendingManifestFile // under the current input path
 	patchFiles             map[string]bool       // listed as patches in kustomizations
 	excludePatterns        []string
-	matchedExcludePatterns map[string]bool // patterns that matched something
+	matchedExcludePatterns map[string]bool
 
 	runKustomize func(folder string) ([]byte, error)
 

@@ -69,7 +69,7 @@ type parsedWorkload struct {
 	istio.Workload
 	location           SourceLocation
 	template           PodTemplate
-	hasOwnerReferences bool // has ownerReferences
+	hasOwnerReferences bool
 }
 
 func (r *manifestReader) readNamespace(o *kubeObject) {

@@ -22,9 +22,9 @@ const maxAliasExpansions = 100_000
 // A documentParser converts YAML or JSON text to nodes and reports errors to a
 // callback.
 type documentParser struct {
-	lineOffset           int          // lines in the file before the document
-	anchorsBeingExpanded []*yaml.Node // anchors currently being expanded
-	aliasExpansionCount  int          // values created by alias expansion
+	lineOffset           int // lines in the file before the document
+	anchorsBeingExpanded []*yaml.Node
+	aliasExpansionCount  int
 	onError              func(line int, problem string)
 }
 
@@ -357,7 +357,7 @@ type jsonReader struct {
 	*json.Decoder
 	data                    []byte
 	line                    int
-	bytesScannedForNewlines int // lines are counted up to this byte
+	bytesScannedForNewlines int
 }
 
 // currentLine returns the line number of the most recently read token.

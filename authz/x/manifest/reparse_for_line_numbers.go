@@ -8,7 +8,7 @@ type sourceSpan struct {
 	data                      []byte
 	lineOffset                int  // lines in the file before data
 	isJSON                    bool // data is a JSON stream, not YAML
-	documentIndexInJSONStream int  // index in the JSON stream
+	documentIndexInJSONStream int
 	// positionInKubeList is the object's 1-based position in a List, or 0 if
 	// the object is the document itself.
 	positionInKubeList int

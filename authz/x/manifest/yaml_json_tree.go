@@ -12,8 +12,8 @@ import (
 type documentNode struct { // 80 bytes; large inputs have millions
 	line                int
 	kind                nodeKind
-	isBlockScalar       bool   // the text starts on the next line
-	hasPrecedingComment bool   // list item preceded by a comment
+	isBlockScalar       bool // the text starts on the next line
+	hasPrecedingComment bool
 	scalarText          string // string value, or JSON number or boolean
 	objectMembers       []yamlMappingEntry
 	listItems           []*documentNode

@@ -34,7 +34,7 @@ type UncoveredRuleBranch struct {
 	PolicyName       string `json:"policy"` // namespace/name
 	LocationInPolicy string `json:"part"`   // such as rules[0] from[1] to[0]
 	FieldPath        string `json:"field"`  // field path, for finding the line
-	PolicyIndex      int    `json:"-"`      // index in the input's policies
+	PolicyIndex      int    `json:"-"`
 	// UnreachableReason explains why no case can hit the alternative if no case
 	// has a target that its policy applies to. Otherwise it is empty.
 	UnreachableReason string `json:"why,omitempty"`

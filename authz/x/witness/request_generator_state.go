@@ -25,7 +25,7 @@ type requestGenerator struct {
 
 	result              GeneratedRequests
 	seenQueries         map[string]bool
-	attemptedQueryCount int // queries offered, including duplicates
+	attemptedQueryCount int
 	ruleEvaluationCount int // see maxRuleEvaluations
 }
 

@@ -69,7 +69,7 @@ cases:
 // CommandResourceUsage is the time and memory used by one run of a subcommand.
 type CommandResourceUsage struct {
 	WallTime, CPUTime time.Duration // CPU is summed over all cores
-	PeakResidentBytes int64         // peak resident bytes
+	PeakResidentBytes int64
 }
 
 // MeasureSubcommands generates a directory with n policies and measures each of

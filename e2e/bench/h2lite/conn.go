@@ -57,14 +57,14 @@ const (
 // use.
 type Conn struct {
 	rw                     io.ReadWriter
-	remainingClientPreface string // part of the preface not yet received
+	remainingClientPreface string
 
 	readBuf                  []byte
 	bufferedReadBytes        int // readBuf[:bufferedReadBytes] is a partial frame
 	writeBuf                 []byte
 	flowControlBlockedFrames []byte // frames waiting for window, in order
 	sendWindow               int64  // the peer's connection window
-	bytesSinceWindowUpdate   uint32 // DATA bytes since the last WINDOW_UPDATE
+	bytesSinceWindowUpdate   uint32
 
 	hpackDecoder                *hpack.Decoder
 	decodedHeaders              []hpack.HeaderField

@@ -16,8 +16,8 @@ import (
 // over a DelayedLink therefore shows only how the proxy and HTTP/2 flow control
 // cope with the latency.
 type DelayedLink struct {
-	OneWayDelay    time.Duration // one-way delay
-	BytesPerSecond float64       // bytes per second in each direction
+	OneWayDelay    time.Duration
+	BytesPerSecond float64 // bytes per second in each direction
 
 	serverAddr string
 	listener   net.Listener

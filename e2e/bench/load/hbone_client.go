@@ -28,11 +28,11 @@ const RequestTimeout = 30 * time.Second
 
 // A Target describes a proxy and the service to request through it.
 type Target struct {
-	Addr             string      // address of the HBONE port
-	TLS              *tls.Config // client TLS configuration
-	ConnectAuthority string      // CONNECT authority (VIP:port)
-	LocalAddr        net.Addr    // source address; nil means any
-	Host             string      // Host header of the requests
+	Addr             string
+	TLS              *tls.Config
+	ConnectAuthority string   // CONNECT authority (VIP:port)
+	LocalAddr        net.Addr // source address; nil means any
+	Host             string
 	// GrantWindowOnRead makes the client grant flow-control credit only after
 	// the application has read a third of the window, as ztunnel does, and not
 	// as soon as data arrives. Unread streams then use up the connection

@@ -18,7 +18,7 @@ type HTTP2Request struct {
 	Headers        *h2lite.PreencodedHeaders
 	Body           []byte // if nil, the headers end the stream
 	WantStatus     string
-	WantBodyLength int // length of the response body
+	WantBodyLength int
 	// WantGRPCStatus is the expected grpc-status. If it is empty, the response
 	// must not have one.
 	WantGRPCStatus string

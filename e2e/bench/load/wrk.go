@@ -25,7 +25,7 @@ func FindWrk() (string, error) {
 
 // Wrk holds the parameters for running the wrk load generator.
 type Wrk struct {
-	Path           string // path of the wrk binary
+	Path           string
 	Threads, Conns int
 	URL, Host      string
 	// MinBodyLength is the minimum length of each response body, in bytes.

@@ -141,7 +141,7 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviati
 type evaluator struct {
 	*authz.Request
 	enabledDeviations EnvoyDeviation
-	isDenyOrLogPolicy bool // the action is DENY or LOG
+	isDenyOrLogPolicy bool
 }
 
 func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {

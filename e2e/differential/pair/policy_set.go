@@ -87,7 +87,7 @@ func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
 // request, in terms of Envoy's dynamic metadata and response code details.
 type RBACFilterChainResult struct {
 	Allowed             bool
-	ResponseCodeDetails string // response code details of a denial
+	ResponseCodeDetails string
 	OutcomePerFilter    [MaxRBACFilters]FilterOutcome
 }
 

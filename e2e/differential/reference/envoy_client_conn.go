@@ -116,7 +116,7 @@ func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	IndexOfPolicySetToUse int // index into the loaded policy sets
+	IndexOfPolicySetToUse int
 	Request               *pair.Request
 }
 

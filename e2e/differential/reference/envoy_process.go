@@ -22,7 +22,7 @@ import (
 type Envoy struct {
 	process            *envoy.Process
 	dir                string
-	portsByListener    map[string]uint16 // by listener name
+	portsByListener    map[string]uint16
 	routeConfigVersion int
 	ca                 *certAuthority
 

@@ -79,7 +79,7 @@ type Conn struct {
 	err                      error
 	recvWindow               receiveWindow
 	sendWindow               int64 // connection-level flow control
-	initialSendWindow        int64 // send window of a new stream
+	initialSendWindow        int64
 	peerMaxFrameSize         int
 	pingSentAt               time.Time
 }
@@ -87,7 +87,7 @@ type Conn struct {
 // A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
 	availableBytes            int64 // bytes that the peer may still send
-	bytesAwaitingWindowUpdate int64 // bytes read but not yet credited
+	bytesAwaitingWindowUpdate int64
 }
 
 // recordBytesRead records that n more bytes have been read. It returns the

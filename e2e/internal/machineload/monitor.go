@@ -24,8 +24,8 @@ type Monitor struct {
 }
 
 type delaySample struct {
-	endTime               time.Time     // when the sample ended
-	estimatedRequestDelay time.Duration // estimated delay for a whole request
+	endTime               time.Time
+	estimatedRequestDelay time.Duration
 }
 
 // schedulerWakeupsPerRequest is the number of scheduling delays in one request:

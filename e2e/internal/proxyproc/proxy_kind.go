@@ -19,9 +19,9 @@ type ProxySetup struct {
 	Identity   *testmesh.Identity
 	CAAddress  string
 	RootPEM    []byte
-	ClientAddr netip.Addr // source address of the load
-	CPUs       []int      // the proxy's CPUs; empty means all
-	LogLevel   string     // the default is to log warnings
+	ClientAddr netip.Addr
+	CPUs       []int  // the proxy's CPUs; empty means all
+	LogLevel   string // the default is to log warnings
 	// Stdout receives the proxy's standard output, which includes access logs.
 	// If it is nil, standard output goes to the log that [Proxy.Log] returns.
 	Stdout *os.File

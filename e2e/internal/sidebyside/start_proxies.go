@@ -49,7 +49,7 @@ type ProxyUnderTest struct {
 	Name                  string
 	LoopbackNetworkPrefix string // first three octets of its addresses
 	Proxy                 proxyproc.Proxy
-	TempDir               string // temporary directory for this side
+	TempDir               string
 	DestinationPod        *Pod
 
 	t              testing.TB
@@ -57,7 +57,7 @@ type ProxyUnderTest struct {
 	podTLSConfig   *tls.Config
 	config         testmesh.Config
 	stopOnce       sync.Once
-	proxyLogAtStop string // the proxy's log, saved by Stop
+	proxyLogAtStop string
 }
 
 // Stop stops the proxy without waiting for the end of the test. Stopping makes

@@ -36,12 +36,12 @@ const BinaryEnvVar = "GOWAYPOINT_LAB_ZTUNNEL"
 type Config struct {
 	Binary                               string
 	Namespace, Pod, ServiceAccount, Node string
-	IP                                   netip.Addr // the pod's address
-	Network                              string     // empty in a single-network mesh
+	IP                                   netip.Addr
+	Network                              string // empty in a single-network mesh
 	// IstiodAddr is the address of the control plane, which must provide at
 	// least a CA. Its certificate must be valid for istiod.istio-system.svc.
 	IstiodAddr          netip.AddrPort
-	RootPEM             []byte // the mesh's root certificate
+	RootPEM             []byte
 	ServiceAccountToken string // service account token for audience istio-ca
 	// LocalConfig, if not empty, is a configuration in ztunnel's file format
 	// that replaces the configuration from istiod.

@@ -29,11 +29,11 @@ type container struct {
 
 	process                  *process
 	lastStateChangeTime      time.Time // when the process started or last exited
-	startupProbePassed       bool      // the startup probe has succeeded
+	startupProbePassed       bool
 	ready                    bool
 	restartCount             int32
 	lastTermination          *corev1.ContainerStateTerminated
-	processStartErrorMessage string                        // why the process could not be started
+	processStartErrorMessage string
 	imagePullFailure         *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 

@@ -17,7 +17,7 @@ import (
 
 // A processSpec describes a process to start in a container.
 type processSpec struct {
-	rootDir    string // the container's root directory
+	rootDir    string
 	argv       []string
 	env        []string
 	workingDir string

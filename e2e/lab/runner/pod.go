@@ -33,7 +33,7 @@ type pod struct {
 	mu            sync.Mutex
 	apiObject     *corev1.Pod // as last seen in the API
 	sandbox       *Sandbox
-	setupErr      error // why the pod cannot start
+	setupErr      error
 	stopping      bool
 	gracePeriod   time.Duration
 	stopRequested chan struct{} // closed when stopping becomes true

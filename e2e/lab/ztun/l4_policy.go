@@ -20,7 +20,7 @@ type ConnInfoForAuthz struct {
 	// Principal is the client's identity in the form
 	// TRUSTDOMAIN/ns/NAMESPACE/sa/ACCOUNT. It is empty without mTLS.
 	Principal   string
-	SourceIP    netip.Addr // the source address
+	SourceIP    netip.Addr
 	Destination netip.AddrPort
 }
 

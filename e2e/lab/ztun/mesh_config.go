@@ -28,7 +28,7 @@ type MeshConfigStore struct {
 	services        map[string]*workloadapi.Service // all three maps are keyed by resource name
 	workloads       map[string]*workloadapi.Workload
 	policies        map[string]*security.Authorization
-	authorizedConns map[*connAllowedByPolicy]bool // open connections that policy allowed
+	authorizedConns map[*connAllowedByPolicy]bool
 
 	// ResolveHost returns an address for a workload that has only a host name.
 	// If it is nil, such workloads are unreachable.

@@ -84,7 +84,7 @@ type proxySummary struct {
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
 	Name           string `json:"name"`
-	ClientIdentity string `json:"client,omitempty"` // the client identity that the proxy sees
+	ClientIdentity string `json:"client,omitempty"`
 }
 
 // A conditionalDecision is an authorization decision that applies only under a

@@ -31,8 +31,8 @@ type enforcingProxy struct {
 	// Name is the name of the gateway, or of the workload that the ztunnel or
 	// sidecar serves.
 	Name                  string `json:"name"`
-	ProtectedResourceName string `json:"guards"` // the protected resource
-	SeesHTTPAttributes    bool   `json:"http"`   // the proxy sees HTTP attributes
+	ProtectedResourceName string `json:"guards"`
+	SeesHTTPAttributes    bool   `json:"http"`
 }
 
 type policyMisconfiguration struct {

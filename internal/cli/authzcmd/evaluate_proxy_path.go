@@ -19,7 +19,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	requestAsSeenByProxy checkCmdState // the request as this proxy sees it
+	requestAsSeenByProxy checkCmdState
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy

@@ -48,7 +48,7 @@ type flagsForSelectingProxy struct {
 	filterChainName      string
 	pathNormalization    string
 	podDataplaneModeFlag string
-	hasHTTPOnlyFlag      bool // the user passed an HTTP-only flag
+	hasHTTPOnlyFlag      bool
 }
 
 func (f *flagsForSelectingProxy) register(cmd *cobra.Command) {

@@ -82,7 +82,7 @@ type IstiodIssuer struct {
 	// audience istio-ca. An error is taken to mean that the caller is not
 	// permitted to use that account.
 	CreateToken  func(namespace, account string) (string, error)
-	RootCertsPEM []byte // the mesh's root certificates, in PEM
+	RootCertsPEM []byte
 }
 
 // RootCertPool returns a pool that contains the mesh's root certificates.

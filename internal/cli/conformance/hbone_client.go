@@ -61,7 +61,7 @@ type Client struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	mu             sync.Mutex
-	connByIdentity map[string]*h2.Conn // keyed by client identity
+	connByIdentity map[string]*h2.Conn
 }
 
 // Close closes all connections to the waypoint.

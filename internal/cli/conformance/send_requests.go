@@ -28,7 +28,7 @@ type Result struct {
 	HTTPStatus  int     `json:"status,omitempty"`
 	Explanation string  `json:"got,omitempty"` // explanation, unless Outcome is OutcomeAsExpected
 
-	connReset bool // the TCP connection was reset
+	connReset bool
 }
 
 // DefaultRequestsPerSecond is the default number of requests per second. It is

@@ -18,7 +18,7 @@ import (
 // A KubectlStep is one kubectl invocation, or a pause, in a rollout plan.
 type KubectlStep struct {
 	Args          []string
-	StdinManifest string // a manifest for standard input
+	StdinManifest string
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *ExpectedKubectlOutput

@@ -50,7 +50,7 @@ type CA struct {
 	rootCertPool *x509.CertPool
 
 	mu              sync.Mutex
-	identityByToken map[string]string // maps a token to its SPIFFE identity
+	identityByToken map[string]string
 }
 
 // New returns a CA with a newly generated root certificate.

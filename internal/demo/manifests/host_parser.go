@@ -21,7 +21,7 @@ const wellKnownInternetTLDs = " com org net edu gov mil int info biz io ai co de
 // DestinationRule names. The zero value is ready to use.
 type hostParser struct {
 	knownNamespaces   map[string]bool // defined, or containing an object
-	serviceEntryHosts map[string]bool // hosts of ServiceEntries
+	serviceEntryHosts map[string]bool
 }
 
 // addKnownNamespaceAndHosts records the namespace and the external hosts that r

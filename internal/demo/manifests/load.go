@@ -124,7 +124,7 @@ func compareAge(a, b *manifestDocument) int {
 // into a Mesh.
 type meshReader struct {
 	mesh                 Mesh
-	labelsByNamespace    map[string]map[string]string // labels by namespace name
+	labelsByNamespace    map[string]map[string]string
 	services             []serviceWithSourceManifest
 	pods                 []*Pod
 	destinationRules     []*destinationRule
@@ -132,7 +132,7 @@ type meshReader struct {
 	policyManifests      *manifest.Set
 	warnings             manifestWarnings
 	hostParser           hostParser
-	usesBuiltInManifests bool // the input includes the built-in manifests
+	usesBuiltInManifests bool
 
 	builtInNamespaces          map[string]bool
 	gatewayServesServices      map[Waypoint]bool  // whether each is a waypoint for Services

@@ -120,10 +120,10 @@ type Pod struct {
 	IP                netip.Addr
 	Labels            map[string]string
 	ServiceAccount    ServiceAccount
-	WorkloadName      string            // name of the Deployment, or of the pod
-	OwnedByDeployment bool              // Workload names a Deployment
-	NamedPorts        map[string]uint16 // container ports by name
-	ContainerPorts    []uint16          // empty if none are declared
+	WorkloadName      string // name of the Deployment, or of the pod
+	OwnedByDeployment bool   // Workload names a Deployment
+	NamedPorts        map[string]uint16
+	ContainerPorts    []uint16 // empty if none are declared
 	// UsesHBONE is false if the pod is outside the mesh because of the label
 	// istio.io/dataplane-mode: none.
 	UsesHBONE bool

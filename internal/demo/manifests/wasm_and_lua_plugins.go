@@ -18,10 +18,10 @@ type Plugin struct {
 	// URL locates a Wasm module or names a compiled-in Go filter. It is empty
 	// for a Lua script.
 	URL        string
-	LuaSource  string // source code
+	LuaSource  string
 	Phase      string // AUTHN, AUTHZ, STATS or empty
 	Priority   int32
-	ConfigJSON string // JSON
+	ConfigJSON string
 	FailOpen   bool
 
 	source *manifestDocument

@@ -20,10 +20,10 @@ type gradientConfig struct {
 	// minRTTIntervalJitter is the largest fraction by which minRTTInterval is
 	// randomly extended, so that proxies do not all measure at the same time.
 	minRTTIntervalJitter      float64
-	limitWhileMeasuringMinRTT float64       // concurrency limit while measuring
-	toleratedLatencyIncrease  float64       // tolerated latency increase over minRTT
-	updateInterval            time.Duration // time between two limit updates
-	latencyQuantile           float64       // quantile that summarizes the samples
+	limitWhileMeasuringMinRTT float64 // concurrency limit while measuring
+	toleratedLatencyIncrease  float64
+	updateInterval            time.Duration
+	latencyQuantile           float64 // quantile that summarizes the samples
 	minConcurrencyLimit       float64
 	maxConcurrencyLimit       float64
 }
@@ -41,12 +41,12 @@ type gradientController struct {
 	// the current measurement.
 	latencies                    []time.Duration
 	samplingStartTime            time.Time // requests started earlier are not sampled
-	nextLimitUpdateAt            time.Time // time of the next limit update
-	nextMinRTTMeasurement        time.Time // start of the next minRTT measurement
+	nextLimitUpdateAt            time.Time
+	nextMinRTTMeasurement        time.Time
 	measuringMinRTT              bool
-	limitBeforeMinRTTMeasurement float64       // limit to restore after the measurement
+	limitBeforeMinRTTMeasurement float64
 	minRTT                       time.Duration // latency at minimal concurrency
-	intervalsAtMinConcurrency    int           // consecutive updates that kept minConcurrencyLimit
+	intervalsAtMinConcurrency    int
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {

@@ -96,7 +96,7 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 
 type httpFilter struct {
 	filter.ConfiguredFilterName
-	usernameHeader, authHeader      string // header names
+	usernameHeader, authHeader      string
 	allowMissingCredentials         bool
 	emitMetadata                    bool
 	users                           *userList

@@ -53,7 +53,7 @@ type tokenBucket struct {
 // reset a bucket by forcing it out.
 type tokenBucketTable struct {
 	buckets                map[uint64]tokenBucket
-	bucketCountByOwnerHash map[uint64]int // the number of buckets by owner
+	bucketCountByOwnerHash map[uint64]int
 
 	lastSweep          time.Duration
 	nextSweepThreshold int // the number of buckets at which the next sweep is worthwhile

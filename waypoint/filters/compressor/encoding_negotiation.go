@@ -24,8 +24,8 @@ type encodingNegotiation struct {
 type candidateCompressor struct {
 	filter              *httpFilter
 	codec               *pooledCompressor
-	compressesResponses bool   // response compression is enabled
-	acceptEncoding      string // the request's Accept-Encoding value
+	compressesResponses bool
+	acceptEncoding      string
 	hasAcceptEncoding   bool
 
 	encoders []*encoder // for the request and the response
@@ -40,7 +40,7 @@ const (
 	acceptEncodingIdentity
 	acceptEncodingWildcard
 	outcomeEncodingChosen
-	outcomeOtherEncodingChosen // another compressor was selected
+	outcomeOtherEncodingChosen
 	numNegotiationOutcomes
 )
 

@@ -197,7 +197,7 @@ func (d *directionConfig) allowsContentType(h *header.Fields) bool {
 // filter's setting in effect.
 type routeConfig struct {
 	filter.ConfigWarningList
-	compressResponses    *wrapperspb.BoolValue // whether to compress responses
+	compressResponses    *wrapperspb.BoolValue
 	removeAcceptEncoding *wrapperspb.BoolValue
 	codec                *pooledCompressor
 }

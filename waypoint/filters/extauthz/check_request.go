@@ -65,7 +65,7 @@ func (q *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong 
 type checkRequestConfig struct {
 	allowAllHeaders                   bool // a gRPC service without allowed_headers
 	allowedHeaders, disallowedHeaders route.NameMatcher
-	encodeRawHeaders                  bool // encode_raw_headers
+	encodeRawHeaders                  bool
 	// route_metadata_context_namespaces,
 	// route_typed_metadata_context_namespaces.
 	routeMetadataNamespaces, typedRouteMetadataNamespaces []string

@@ -30,12 +30,12 @@ type checkResult struct {
 	errorReason string // set for outcomeError
 
 	requestHeaders, responseHeaders []headerMutation // applied if the request is allowed
-	requestHeadersToRemove          []string         // removed from the request
+	requestHeadersToRemove          []string
 	queryParamsToSet                []*corev3.QueryParameter
 	queryParamsToRemove             []string
 
-	localReplyHeaders []headerMutation // headers of the local reply
-	status            int              // 0 selects the default status
+	localReplyHeaders []headerMutation
+	status            int // 0 selects the default status
 	body              string
 
 	metadata               *structpb.Struct

@@ -78,12 +78,12 @@ type call struct {
 	yieldCoroutine func(paused bool) bool
 
 	middlewareRunning  bool // the request is waiting for the middleware
-	middlewareReturned bool // the middleware has returned
+	middlewareReturned bool
 	requestEnded       bool
 	recoveredPanic     *recoveredPanic
 
-	requestPassedToNextHandler *http.Request     // nil until next is called
-	forwardResponseUnchanged   bool              // the response is forwarded unchanged
+	requestPassedToNextHandler *http.Request // nil until next is called
+	forwardResponseUnchanged   bool
 	response                   *upstreamResponse // for next to write; nil until it arrives
 	responseState
 

@@ -245,7 +245,7 @@ func (b *requestBody) Close() error { return nil }
 type forwardedBody struct {
 	io.ReadCloser
 	middlewareCall *call
-	clientBody     filter.BodySource // the client's body
+	clientBody     filter.BodySource
 }
 
 // Read implements [filter.BodySource]. If the middleware's reader rejects the

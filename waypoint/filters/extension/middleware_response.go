@@ -127,9 +127,9 @@ type responseState struct {
 	// and sent as a local reply.
 	isLocalReply          bool
 	localReplyBody        []byte
-	bodyTooLarge          bool   // localReplyBody exceeded its limit
-	pendingChunk          []byte // the body chunk being forwarded
-	upstreamBodyTruncated bool   // the upstream response was cut short
+	bodyTooLarge          bool // localReplyBody exceeded its limit
+	pendingChunk          []byte
+	upstreamBodyTruncated bool
 }
 
 // maxMiddlewareReplyBodyBytes limits the size of a body that a middleware

@@ -99,15 +99,15 @@ type httpFilter struct {
 	filter.ConfiguredFilterName
 	filter.ConfigWarningList
 
-	messageTimeout, maxMessageTimeout time.Duration // message_timeout, max_message_timeout
-	deferredCloseTimeout              time.Duration // deferred_close_timeout
+	messageTimeout, maxMessageTimeout time.Duration
+	deferredCloseTimeout              time.Duration
 	errorStatus                       int
-	sendBodyWithoutWaiting            bool // send_body_without_waiting_for_header_response
+	sendBodyWithoutWaiting            bool
 	observabilityMode                 bool
-	disableImmediateResponse          bool // disable_immediate_response
-	allowContentLengthHeader          bool // allow_content_length_header
+	disableImmediateResponse          bool
+	allowContentLengthHeader          bool
 	routeCacheAction                  extprocv3.ExternalProcessor_RouteCacheAction
-	allowModeOverride                 bool // allow_mode_override
+	allowModeOverride                 bool
 	allowedOverrideModes              []processingMode
 
 	mutationRules                     *callout.MutationRules

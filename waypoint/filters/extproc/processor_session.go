@@ -86,10 +86,10 @@ type processorSession struct {
 	mu                        sync.Mutex
 	stateChanged              sync.Cond
 	queuedResponses           [2][]*procResponse // received but not yet consumed
-	queuedResponseBytes       int                // memory used by responses
+	queuedResponseBytes       int
 	replyWaiterByDirection    [2]*processorReplyWaiter
 	startedSendingByDirection [2]bool // the processor has been sent a part
-	isBodyReaderClosed        [2]bool // the message's reader has been closed
+	isBodyReaderClosed        [2]bool
 	discardRepliesByDirection [2]bool // responses about the message are dropped
 	immediateResponse         *servicev3.ImmediateResponse
 	err                       error // why the stream ended; io.EOF if cleanly

@@ -31,10 +31,10 @@ type streamedBody struct {
 
 	// The following fields are guarded by session.mu.
 	queuedChunks                []bodyChunk // read but not yet forwarded
-	queuedBytes                 int         // total size of chunks
-	bytesReservedForChunkCopies int         // reserved for the copies of the last chunk
-	hasUnrecoverableBodyData    bool        // only the processor has part of the body
-	sourceEnded                 bool        // source has returned io.EOF
+	queuedBytes                 int
+	bytesReservedForChunkCopies int  // reserved for the copies of the last chunk
+	hasUnrecoverableBodyData    bool // only the processor has part of the body
+	sourceEnded                 bool
 	sourceTrailers              *header.Fields
 	sourceErr                   error
 	closed                      bool

@@ -63,7 +63,7 @@ func unquote(quoted []byte) (text string) {
 type wireField struct {
 	number       protowire.Number
 	wireType     protowire.Type
-	bytesWithTag []byte // including the tag
+	bytesWithTag []byte
 	payload      []byte // of a length-delimited field
 }
 

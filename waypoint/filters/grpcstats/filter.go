@@ -122,8 +122,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 type frameCounter struct {
 	grpcMessageCount      *atomic.Uint64
 	framePrefix           [5]byte
-	prefixLen             int    // bytes received of the frame prefix
-	remainingMessageBytes uint32 // unread bytes of the current message
+	prefixLen             int // bytes received of the frame prefix
+	remainingMessageBytes uint32
 }
 
 func (f *frameCounter) reset() { f.prefixLen, f.remainingMessageBytes = 0, 0 }

@@ -56,8 +56,8 @@ type responseEncoder struct {
 
 	frameHeader           [5]byte // flags and length of the current frame
 	frameHeaderLen        int     // bytes received of prefix
-	remainingMessageBytes uint32  // unread bytes of the current message
-	pendingBase64Input    []byte  // up to two bytes not yet encoded
+	remainingMessageBytes uint32
+	pendingBase64Input    []byte // up to two bytes not yet encoded
 }
 
 // Data converts the chunk p to gRPC-Web. At the end of the body, it appends the

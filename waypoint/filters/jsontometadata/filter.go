@@ -202,7 +202,7 @@ const maxUnreservedBytes = 8 << 10
 type pendingMetadataWrites struct {
 	dynamicMetadata *filter.DynamicMetadata
 	pendingWrites   []metadataWrite
-	stringBytes     int // total size of the string values
+	stringBytes     int
 }
 
 type metadataWrite struct {

@@ -84,19 +84,19 @@ type httpFilter struct {
 	counters          *filterCounters
 
 	providers           map[string]*provider
-	soleJWTProvider     *provider      // nil unless there is exactly one provider
-	tokenLocations      tokenLocations // token locations of all providers
-	tokenDerivedHeaders []string       // headers that are set from tokens
+	soleJWTProvider     *provider // nil unless there is exactly one provider
+	tokenLocations      tokenLocations
+	tokenDerivedHeaders []string
 
 	rules              []requirementRule
-	requirementsByName map[string]*jwtRequirement // requirement_map
+	requirementsByName map[string]*jwtRequirement
 	// Sorted and comma-separated, for errors.
 	requirementNamesForErrors string
-	filterStateRules          map[string]*jwtRequirement // filter_state_rules
+	filterStateRules          map[string]*jwtRequirement
 	// Selects an entry of filterStateRules.
 	filterStateKey       string
 	bypassCORSPreflight  bool
-	stripFailureResponse bool // strip_failure_response
+	stripFailureResponse bool
 }
 
 // A requirementRule is a compiled RequirementRule.
@@ -200,7 +200,7 @@ type jwtVerificationState struct {
 	exchange            *filter.Exchange
 	filter              *httpFilter
 	now                 time.Time
-	didClientDisconnect bool // the client disconnected during a JWKS fetch
+	didClientDisconnect bool
 	// lastTokenClaims holds the unverified claims of the most recently checked
 	// token. It is nil if no token could be parsed.
 	lastTokenClaims *registeredClaims

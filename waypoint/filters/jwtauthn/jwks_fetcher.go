@@ -89,7 +89,7 @@ type jwksFetcher struct {
 	// fetchDone is closed when the fetch in flight ends. It is nil if no fetch
 	// is in flight.
 	fetchDone         chan struct{}
-	earliestNextFetch time.Time // earliest start of the next fetch
+	earliestNextFetch time.Time
 }
 
 // A fetchedJWKS is the result of a successful fetch.

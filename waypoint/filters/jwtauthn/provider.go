@@ -28,7 +28,7 @@ type provider struct {
 	audiences         jwtrule.Audiences
 	subjectMatcher    *route.NameMatcher // nil allows any subject
 	clockSkewSeconds  uint64
-	requireExpiration bool          // tokens must have an exp claim
+	requireExpiration bool
 	maxTokenLifetime  time.Duration // limits the remaining lifetime; 0 means no limit
 	tokenLocations    tokenLocations
 
@@ -92,12 +92,12 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes [
 type verifiedToken struct {
 	registeredClaims
 	rawToken               string
-	verifyingJWKS          *keySet // keys that verified the signature
+	verifyingJWKS          *keySet
 	claimHeaderPairs       []string
 	invalidClaimHeaderName string          // header with an illegal value, if any
 	payloadMetadata        *structpb.Value // nil without payload_in_metadata
 	headerMetadata         *structpb.Value
-	sizeBytes              int // approximate memory use in bytes
+	sizeBytes              int
 }
 
 // verifyToken verifies the extracted token f for the request that c describes,

@@ -81,7 +81,7 @@ const maxTokenCacheBytes = 8 << 20
 type tokenCache struct {
 	mu                                    sync.RWMutex
 	currentGeneration, previousGeneration map[tokenCacheKey]*verifiedToken
-	currentGenerationBytes                int // in bytes
+	currentGenerationBytes                int
 }
 
 type tokenCacheKey struct {

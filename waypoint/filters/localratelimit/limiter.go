@@ -19,10 +19,10 @@ import (
 // buckets: the default bucket and the limits for descriptors. It is immutable.
 type limitConfig struct {
 	defaultBucketConfig        *bucketConfig // token_bucket, or nil if unset
-	alwaysConsumeDefaultBucket bool          // always_consume_default_token_bucket
+	alwaysConsumeDefaultBucket bool
 	limitIndexByKey            map[string]int
 	descriptorLimits           []descriptorLimit
-	wildcardLimitIndexes       []int  // indexes of the limits with a wildcard
+	wildcardLimitIndexes       []int
 	maxDynamicBuckets          uint32 // max_dynamic_descriptors
 }
 

@@ -32,9 +32,9 @@ func (m *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChai
 type limitersByFilterChain struct {
 	mu                      sync.RWMutex
 	limitersByKey           map[rateLimiterScope]*limiter
-	sizeThatTriggersCleanup int // size that triggers the next sweep
+	sizeThatTriggersCleanup int
 
-	bytesUsedByPerConnLimiters atomic.Int64 // memory used by per-connection limiters
+	bytesUsedByPerConnLimiters atomic.Int64
 	// maxBytesBeforeEviction is the value of bytesUsedByPerConnLimiters above
 	// which limiters are evicted. Zero means maxConnLimiterBytes.
 	maxBytesBeforeEviction atomic.Int64

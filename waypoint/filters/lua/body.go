@@ -11,7 +11,7 @@ type bodyBuffer struct {
 	call             *scriptInvocation
 	bytes            []byte // owned by the exchange unless changed
 	changedByScript  bool
-	alreadyForwarded bool // the chunk has been forwarded
+	alreadyForwarded bool
 }
 
 // readWholeBody implements handle:body(alwaysWrap).

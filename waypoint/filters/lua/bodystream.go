@@ -16,12 +16,12 @@ type bodyStream struct {
 	mu             sync.Mutex
 	call           *scriptInvocation
 	scriptWaitsFor scriptWaitReason
-	bodyEnded      bool           // no further chunk follows
+	bodyEnded      bool
 	trailers       *header.Fields // set together with ended
 	// lastReplacementChunkSize is the size of the last chunk if the script
 	// replaced it.
 	lastReplacementChunkSize int
-	err                      error // the script's error, if it failed
+	err                      error
 }
 
 type scriptWaitReason uint8

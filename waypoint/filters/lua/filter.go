@@ -121,8 +121,8 @@ type httpFilter struct {
 	clearRouteCache    bool
 	executions, errors *metrics.Counter
 
-	inFlightAsyncCalls atomic.Int64 // in flight
-	lastWarningUnix    atomic.Int64 // Unix time in seconds
+	inFlightAsyncCalls atomic.Int64
+	lastWarningUnix    atomic.Int64
 }
 
 func (f *httpFilter) compileScripts(c *luav3.Lua, scripts *scriptCache) (err error) {

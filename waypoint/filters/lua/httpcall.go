@@ -41,7 +41,7 @@ type outboundCall struct {
 	body                 []byte
 	timeout              time.Duration
 	async                bool
-	keepDuplicateHeaders bool // return repeated headers as lists
+	keepDuplicateHeaders bool
 
 	script              *loadedScript // its account must outlive the call
 	reservedMemoryBytes int

@@ -49,7 +49,7 @@ func bodyTime(body []byte) time.Duration {
 type loadedScript struct {
 	source                      string
 	filterDeps                  *deps.FilterDependencies
-	hasOnRequest, hasOnResponse bool // the script defines these functions
+	hasOnRequest, hasOnResponse bool
 	// These are true if the handler replaces body chunks; see rewritesChunks.
 	rewritesRequest, rewritesResponse bool
 	unsupportedFeatureWarnings        []string

@@ -19,7 +19,7 @@ type luaStateWithScript struct {
 	onRequest, onResponse vm.Value
 	classMetatables       [objectClassCount]*vm.Table // metatables, created on first use
 	openThreadCount       int
-	isClosedToNewCalls    bool // no further call may start
+	isClosedToNewCalls    bool
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.

@@ -117,7 +117,7 @@ func workloadKindFromOwner(owner, workload string) string {
 type baggageCache struct {
 	mu                   sync.RWMutex
 	peersByBaggageHeader map[string]*telemetry.Peer
-	totalKeyBytes        int // total length of the keys
+	totalKeyBytes        int
 }
 
 // maxCacheBytes limits the total length of the keys in a [baggageCache]. It

@@ -26,7 +26,7 @@ const hitsAddendKey = "envoy.ratelimit.hits_addend"
 type rateLimitServiceRequest struct {
 	domain          string
 	descriptors     []route.Descriptor
-	upstreamCluster string // the request's upstream cluster
+	upstreamCluster string
 	// hasSkippedLimits is true if some limits were skipped because they apply
 	// in the other phase. The two phases are the start of the request and, with
 	// apply_on_stream_done, its end.

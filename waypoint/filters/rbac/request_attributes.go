@@ -24,7 +24,7 @@ type requestAttributes struct {
 	// These fields record which attributes a decision depended on. See
 	// [commonRBACFilter.Reevaluate].
 	wereMutableAttributesRead bool // headers, dynamic metadata or custom filter state
-	wasRouteMetadataRead      bool // the route's metadata
+	wasRouteMetadataRead      bool
 }
 
 var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}

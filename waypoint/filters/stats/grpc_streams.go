@@ -41,7 +41,7 @@ type grpcStream struct {
 	messageCounts *filter.GRPCMessageCounts
 	// Generation of messages for this request.
 	messageCountsGeneration                           uint64
-	reportedRequestMessages, reportedResponseMessages uint64 // messages reported so far
+	reportedRequestMessages, reportedResponseMessages uint64
 
 	// sentUpstream is set when the request starts to be sent upstream. From
 	// then on, the data that recordWithPeerLabels needs is known. That data

@@ -29,7 +29,7 @@ type pluginBody struct {
 	// if no such read is in progress.
 	pendingRead         chan readResult
 	resumeSignal        <-chan struct{} // see httpMessageState.wakeSignal
-	bytesReadyToForward []byte          // released by the plugin, not yet read
+	bytesReadyToForward []byte
 	trailers            *header.Fields
 	err                 error // nil until the body ends or fails
 

@@ -24,8 +24,8 @@ type pluginMetric struct {
 type metricRegistry struct {
 	mu             sync.RWMutex
 	definedMetrics []pluginMetric
-	idsByName      map[string]uint32 // by name
-	totalNameBytes int               // includes entryOverheadBytes for each name
+	idsByName      map[string]uint32
+	totalNameBytes int // includes entryOverheadBytes for each name
 }
 
 // maxMetricNameBytes limits the total size of metric names, because a plugin

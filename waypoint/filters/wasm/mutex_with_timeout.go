@@ -12,7 +12,7 @@ type instanceLock struct {
 	// handoffChan passes the lock from its holder to one waiter. It has
 	// capacity 1.
 	handoffChan  chan struct{}
-	handoffCount atomic.Uint64 // number of handoffs so far
+	handoffCount atomic.Uint64
 }
 
 // newAlreadyAcquiredLock returns a lock that the caller already holds.

@@ -39,8 +39,8 @@ type configuredPlugin struct {
 	// startFailedAt. Both are guarded by mu.
 	startErr           error
 	startFailedAt      time.Time
-	allowStopIteration bool         // allow_on_headers_stop_iteration
-	lastErrorLogUnix   atomic.Int64 // Unix time in seconds
+	allowStopIteration bool // allow_on_headers_stop_iteration
+	lastErrorLogUnix   atomic.Int64
 	lastCalloutToken   atomic.Uint32
 	calloutsInFlight   atomic.Int32  // HTTP and gRPC calls
 	roundRobinCounter  atomic.Uint32 // spreads waiting requests over instances

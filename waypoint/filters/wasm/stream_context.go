@@ -67,9 +67,9 @@ type httpMessageState struct {
 	pluginBody            *pluginBody               // nil until the body is taken
 	body                  *[]byte                   // the current chunk and any paused bytes
 	bodyMemoryReservation *filter.MemoryReservation // reserves body
-	lastCallbackStatus    uint32                    // result of the last callback
-	resumedByPlugin       bool                      // the plugin has resumed the message
-	wakeSignal            chan struct{}             // signaled by wakeUp
+	lastCallbackStatus    uint32
+	resumedByPlugin       bool
+	wakeSignal            chan struct{} // signaled by wakeUp
 }
 
 const (

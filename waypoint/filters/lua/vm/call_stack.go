@@ -32,9 +32,9 @@ type Thread struct {
 
 	// These fields are used only by tasks.
 	hostData                           any
-	retainedBytes                      int  // see CountGoMemoryAgainstLimit
-	allocatedBytes                     int  // bytes, in total
-	visibleToScript                    bool // the script has a reference to the task
+	retainedBytes                      int // see CountGoMemoryAgainstLimit
+	allocatedBytes                     int // bytes, in total
+	visibleToScript                    bool
 	nextRootThread, previousRootThread *Thread
 }
 

@@ -35,7 +35,7 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 type chunkCompileState struct {
 	*lexer
 	stringConstants map[string]Value // equal constants share one object
-	exprDepth       int              // current expression nesting
+	exprDepth       int
 }
 
 // A compiler generates the code of one function.
@@ -47,7 +47,7 @@ type compiler struct {
 	parent             *compiler
 	functionNode       *functionNode
 	proto              *funcProto
-	firstFreeRegister  int // the first unused register
+	firstFreeRegister  int
 	currentBlock       *lexicalBlock
 	constantIndexes    map[Value]int32
 	upvalueIndexes     map[*variable]int32
@@ -57,7 +57,7 @@ type compiler struct {
 // A lexicalBlock is a lexical scope that is being compiled.
 type lexicalBlock struct {
 	parent          *lexicalBlock
-	firstRegister   int // its first register
+	firstRegister   int
 	isLoop          bool
 	breakJumps      []int
 	labelPCs        map[string]int           // positions in the code
@@ -67,7 +67,7 @@ type lexicalBlock struct {
 // A pendingGoto is a goto statement whose label has not been found yet.
 type pendingGoto struct {
 	pc, line       int
-	registersInUse int // registers in use at the goto
+	registersInUse int
 }
 
 const (

@@ -28,10 +28,10 @@ type lexer struct {
 	line      int
 
 	token             token
-	tokenStart        int     // where the token begins in source
-	tokenText         string  // the value of a name or a string
-	tokenNumber       float64 // the value of a number
-	previousTokenLine int     // the line of the previous token
+	tokenStart        int
+	tokenText         string // the value of a name or a string
+	tokenNumber       float64
+	previousTokenLine int
 }
 
 // raiseSyntaxError raises a syntax error at the current token.

@@ -69,9 +69,9 @@ type State struct {
 	Print func(t *Thread, text string)
 
 	globals         *Table
-	typeMetatables  [kindUpvalueCell]*Table // the metatables that all values of a type share
-	metamethodNames [metaEventCount]Value   // the names of metamethods
-	oneByteStrings  [256]*luaString         // strings of one byte
+	typeMetatables  [kindUpvalueCell]*Table
+	metamethodNames [metaEventCount]Value
+	oneByteStrings  [256]*luaString
 	random          tausworthe
 
 	// These fields belong to the task that is running.
@@ -79,8 +79,8 @@ type State struct {
 	goStackDepth  int     // how many interpreter loops are on the Go stack
 
 	openTopLevelThreads   *Thread // the list of open tasks
-	reusableRootThread    *Thread // a closed task, for reuse
-	reusableHeapWalkStack []Value // for reuse by measure
+	reusableRootThread    *Thread
+	reusableHeapWalkStack []Value
 
 	// lastConcatResult is the result of the last long concatenation, and
 	// lastConcatResultBuffer is its backing memory. See [State.joinStrings].

@@ -21,7 +21,7 @@ type Table struct {
 	// search.
 	hashIndex       []int32
 	metatable       *Table
-	numericKeyCount int32 // how many keys in entries are numbers
+	numericKeyCount int32
 	gcMark          uint32
 }
 

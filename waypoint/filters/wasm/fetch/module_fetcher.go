@@ -195,7 +195,7 @@ func classifyNetworkError(err error) error {
 
 // A TooLargeError reports that a module exceeds the size limit.
 type TooLargeError struct {
-	LimitBytes int64 // in bytes
+	LimitBytes int64
 }
 
 func (e *TooLargeError) Error() string {

@@ -106,8 +106,8 @@ const (
 // A moduleInfo holds the information about a Wasm module that is needed to
 // instrument it.
 type moduleInfo struct {
-	paramCountByType []uint32 // parameter count of each type
-	typeIndexByFunc  []uint32 // type index of each defined function
+	paramCountByType []uint32
+	typeIndexByFunc  []uint32
 	// Imported functions and globals precede the module's own in the index
 	// space.
 	importedFuncCount, importedGlobalCount uint32
