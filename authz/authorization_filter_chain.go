@@ -95,9 +95,9 @@ func (c Chain) Decide(r *Request) Verdict {
 }
 
 // updateFromRBACFilter evaluates one RBAC filter of a [Chain] for the request r
-// and updates v with the result. The argument s holds the filter's enforced and
-// dry-run policies, and i is its index in the chain. updateFromRBACFilter
-// returns false if the filter denies the request.
+// and updates v with the result. s holds the filter's enforced and dry-run
+// policies, and i is its index in the chain. updateFromRBACFilter returns false
+// if the filter denies the request.
 func (v *Verdict) updateFromRBACFilter(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)

@@ -24,9 +24,9 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantM
 }
 
 // explainAndOrMismatch explains why an And or Or clause gave an unexpected
-// result, by collecting the reasons from its operands. The argument wantMatch
-// is the expected result: true for a match, false for no match. Operands that
-// gave the expected result are skipped.
+// result, by collecting the reasons from its operands. wantMatch is the
+// expected result: true for a match, false for no match. Operands that gave the
+// expected result are skipped.
 //
 // Set oneIsEnough if fixing any single operand would fix the whole clause, as
 // for an Or that did not match. The reasons are then grouped in Reason.AnyOf.

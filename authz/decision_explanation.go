@@ -94,9 +94,9 @@ func (r Reason) String() string {
 const rankPenaltyForImpossibleRule = 1 << 20
 
 // countClausesPreventingMatch measures how far a policy is from matching a
-// request. The argument reasons lists the policy's failed clauses. The result
-// is the smallest number of those clauses that would have to succeed for the
-// policy to match.
+// request. reasons lists the policy's failed clauses. The result is the
+// smallest number of those clauses that would have to succeed for the policy to
+// match.
 func countClausesPreventingMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
@@ -197,8 +197,8 @@ func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 }
 
 // requestValuesUsedByPolicies returns the request's value for each attribute,
-// such as the path, that the selected policies test. The argument selected
-// holds indexes into policies. Each attribute is listed once.
+// such as the path, that the selected policies test. selected holds indexes
+// into policies. Each attribute is listed once.
 func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}

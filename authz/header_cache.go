@@ -61,8 +61,8 @@ func (l *repeatedHeaderCache) getSeparateAndJoinedValues(h *headerOffsetsInCache
 }
 
 // appendHeaderLine appends one value of a repeated header to b, preceded by a
-// comma if necessary, and returns the extended buffer. The argument line is the
-// header's i-th value, and b[joinedStart:] holds the earlier values.
+// comma if necessary, and returns the extended buffer. line is the header's
+// i-th value, and b[joinedStart:] holds the earlier values.
 //
 // If oneLine is set, an empty value adds no comma. Envoy joins the headers
 // listed by [OneLine] in that way.

@@ -206,9 +206,9 @@ func (w *policyIndexTreeBuilder) countKeysInPolicies(candidates []policyToIndex)
 }
 
 // countMinSketchWidth returns the width of the count-min sketch that estimates
-// how often each index key occurs. The argument keys is the number of keys to
-// count. The result is a power of two that is large enough to make collisions
-// rare. The width is capped, so collisions increase above half a million keys.
+// how often each index key occurs. keys is the number of keys to count. The
+// result is a power of two that is large enough to make collisions rare. The
+// width is capped, so collisions increase above half a million keys.
 func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
 // buildNode returns one node of the policy index, with lookup tables that map
@@ -370,9 +370,9 @@ func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *policyLookupKey) lookupT
 }
 
 // addPolicyToLookupTable adds a policy to keys[text], the index entry for the
-// attribute value text. The argument position is the policy's index in the list
-// of policies, or an operand's index in an [Or] clause. Policies must be added
-// in ascending order of position.
+// attribute value text. position is the policy's index in the list of policies,
+// or an operand's index in an [Or] clause. Policies must be added in ascending
+// order of position.
 func (w *policyIndexTreeBuilder) addPolicyToLookupTable(
 	keys map[string]policyOrGroupIndex, text string, position int32,
 ) {

@@ -311,7 +311,7 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *indexableCondition) in
 }
 
 // newSingleValueCondition returns a one-element list with a condition for the
-// policy index, such as "the path starts with /api". The argument a is the
+// policy index, such as "the path starts with /api". In that example, a is the
 // request attribute ("path"), test is the comparison ("starts with"), and text
 // is the value ("/api"). The result is nil if adding a would exceed the limit
 // on distinct attributes.
@@ -376,9 +376,9 @@ func (x *policyLookupKeyExtractor) extractFromStringPattern(
 }
 
 // newPrefixOrSuffixCondition returns a condition for the policy index: "the
-// request attribute a starts with text" or "ends with text". The argument test
-// selects between the two. The result is nil if text is empty, because every
-// value would meet the condition.
+// request attribute a starts with text" or "ends with text". test selects
+// between the two. The result is nil if text is empty, because every value
+// would meet the condition.
 func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
 	a indexedRequestAttribute, test keyComparisonKind, text string,
 ) []indexableCondition {
@@ -458,8 +458,7 @@ func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []in
 // value is stored.
 //
 // Only a string or a list of strings can be looked up, so a test on a nested
-// list yields no keys. The argument topLevel is false if t applies to an
-// element of a list.
+// list yields no keys. topLevel is false if t applies to an element of a list.
 func (x *policyLookupKeyExtractor) extractFromMetadataMatcher(
 	m *MetadataIs, t ValueTest, topLevel bool,
 ) []indexableCondition {

@@ -103,9 +103,9 @@ func (c *requestAttributeCache) release(pool *sync.Pool) {
 }
 
 // valuesOfAttribute returns the values that the policy index must look up for
-// one attribute of the request, such as a header. The argument id is an index
-// into c.attributes. Every clause on that attribute that matches the request
-// matches at least one returned value.
+// one attribute of the request, such as a header. id is an index into
+// c.attributes. Every clause on that attribute that matches the request matches
+// at least one returned value.
 //
 // For a repeated header, the result depends on r. If one matching line is
 // enough (possibleMatch), all lines are returned. If every line must match

@@ -140,9 +140,9 @@ func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r ambiguousInputMode
 }
 
 // searchNode searches the index node n and its children for the first policy
-// (or [Or] operand) that matches the request. The argument bestPosition is the
-// list index of the earliest match found so far. searchNode returns the index
-// of an even earlier match, or bestPosition if there is none.
+// (or [Or] operand) that matches the request. bestPosition is the list index of
+// the earliest match found so far. searchNode returns the index of an even
+// earlier match, or bestPosition if there is none.
 //
 // Each list of candidates is sorted, so its scan stops at bestPosition. The
 // lists therefore never need to be merged.
@@ -175,8 +175,8 @@ func (x *policyLookupIndex) scanPoliciesForFirstMatch(
 // x.policies[position]. If x indexes an [Or] clause, it tests
 // x.operandsOfIndexedOr[position] instead.
 //
-// The argument r specifies how an operand treats ambiguous attributes, such as
-// a repeated header. A policy has its own setting and ignores r.
+// r specifies how an operand treats ambiguous attributes, such as a repeated
+// header. A policy has its own setting and ignores r.
 func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, position int32, r ambiguousInputMode) bool {
 	if x.operandsOfIndexedOr != nil {
 		return e.matchClause(x.operandsOfIndexedOr[position], r)
@@ -270,8 +270,8 @@ func (x *policyLookupIndex) findFirstPolicyForString(
 
 // searchAddress looks up the request's IP address in t, a table of CIDR ranges,
 // and evaluates the policies (or [Or] operands) that it finds. It returns the
-// list index of the earliest match. The argument bestPosition is the earliest
-// match found so far, and is returned if there is no earlier one.
+// list index of the earliest match. bestPosition is the earliest match found so
+// far, and is returned if there is no earlier one.
 //
 // If the address is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ranges are evaluated.
@@ -309,8 +309,8 @@ func (x *policyLookupIndex) firstMatchByIPAddress(
 
 // searchPort looks up the request's destination port in the table t and
 // evaluates the policies (or [Or] operands) that it finds. It returns the list
-// index of the earliest match. The argument bestPosition is the earliest match
-// found so far, and is returned if there is no earlier one.
+// index of the earliest match. bestPosition is the earliest match found so far,
+// and is returned if there is no earlier one.
 //
 // If the destination is unknown and r is possibleMatch, as for DENY rules, the
 // policies of all ports are evaluated.

@@ -69,10 +69,10 @@ func (e Extension) WithCollectors(collectors ...prometheus.Collector) Extension 
 // [Extension.WithCollectors].
 func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.collectors) }
 
-// New creates an instance of the filter for one WasmPlugin. The argument config
-// is the WasmPlugin's pluginConfig as JSON, or empty if there is none. New
-// returns an error if that JSON is invalid for the filter. It is meant to be
-// called by the proxy and by package extendtest.
+// New creates an instance of the filter for one WasmPlugin. config is the
+// WasmPlugin's pluginConfig as JSON, or empty if there is none. New returns an
+// error if that JSON is invalid for the filter. It is meant to be called by the
+// proxy and by package extendtest.
 func (e Extension) New(config []byte) (*Instance, error) { return e.newInstanceFromConfig(config) }
 
 // An Instance is an [Extension] that has been configured by one WasmPlugin.

@@ -13,10 +13,9 @@ import (
 func (s *Server) TrafficHistory() *history.Recorder { return &s.trafficHistory }
 
 // recordConfigChanges notes in the admin UI's traffic history which filter
-// chains and clusters changed from oldConfig to newConfig. The argument
-// clusters names the clusters to compare; the others are known to be unchanged.
-// Comparing pointers is enough, because the compiler reuses unchanged chains
-// and clusters.
+// chains and clusters changed from oldConfig to newConfig. clusters names the
+// clusters to compare; the others are known to be unchanged. Comparing pointers
+// is enough, because the compiler reuses unchanged chains and clusters.
 func (s *Server) recordConfigChanges(oldConfig, newConfig *compiled.Config, clusters iter.Seq[string]) {
 	if oldConfig == nil || s.trafficHistory.IsEmpty() {
 		return

@@ -98,9 +98,8 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 
 // classifyResource compares r, one resource of the xDS response f, with the
 // cached version. It records in f whether r is unchanged, changed or malformed.
-// The argument ambiguous is normally empty. If the response uses the resource's
-// name ambiguously, it holds an error message, and r is rejected with that
-// message.
+// ambiguous is normally empty. If the response uses the resource's name
+// ambiguously, it holds an error message, and r is rejected with that message.
 func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -173,9 +172,9 @@ func indexResourceNames(
 // receiveResponse, after the application has handled it. It caches the accepted
 // resources, records the failures with the time now, and queues an ACK or NACK.
 //
-// The argument rejected lists the resources that the application rejected. The
-// argument unapplied lists errors in resources that it accepted but could apply
-// only in part; see [PartialHandler].
+// rejected lists the resources that the application rejected. unapplied lists
+// errors in resources that it accepted but could apply only in part; see
+// [PartialHandler].
 func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapplied ...Rejection) {
 	f := m.inflightResponse
 	if f == nil {
@@ -227,10 +226,9 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 }
 
 // queueAckOrNack queues an ACK or NACK for the xDS response f, and updates the
-// counters for its resource type. The argument rejected lists the resources
-// that were rejected. The argument unapplied lists errors in resources that
-// were accepted but only partly applied. The reply is an ACK only if both lists
-// are empty.
+// counters for its resource type. rejected lists the resources that were
+// rejected. unapplied lists errors in resources that were accepted but only
+// partly applied. The reply is an ACK only if both lists are empty.
 func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
 	s, resp := f.subscription, f.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}

@@ -56,10 +56,10 @@ func (r *Resource) equalsBytes(value []byte) bool {
 	return true
 }
 
-// storeSerializedMessage copies value, the serialized xDS resource, into r. The
-// argument cached is the cache entry for the resource's previous version, or
-// nil. If the resource is large, protobuf fields that are the same as in the
-// previous version share that version's memory instead of being copied.
+// storeSerializedMessage copies value, the serialized xDS resource, into r.
+// cached is the cache entry for the resource's previous version, or nil. If the
+// resource is large, protobuf fields that are the same as in the previous
+// version share that version's memory instead of being copied.
 func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	if len(value) >= largeResourceThresholdBytes {
 		if cached != nil && cached.lastAcceptedResource != nil {

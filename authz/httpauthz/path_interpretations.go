@@ -90,10 +90,9 @@ func isUnreserved(c byte) bool {
 }
 
 // addEncodingVariants appends several spellings of one path to
-// r.pathsInEveryEncoding, because a policy might use any of them. The argument
-// text is the decoded path. The spellings are text itself and its
-// percent-encoded forms, such as /a b and /a%20b. A spelling that equals
-// normalizedPath is skipped.
+// r.pathsInEveryEncoding, because a policy might use any of them. text is the
+// decoded path. The spellings are text itself and its percent-encoded forms,
+// such as /a b and /a%20b. A spelling that equals normalizedPath is skipped.
 //
 // Reserved characters such as "@" are added both escaped and unescaped.
 // Applications escape them when encoding a single segment, but not when

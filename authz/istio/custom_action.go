@@ -118,8 +118,8 @@ func insertSorted(sorted []string, s string) []string {
 // istiod would generate for the CUSTOM policies in g. It returns nil if istiod
 // generates no filter, as for an HTTP extension provider on a TCP port.
 //
-// The argument groups names all groups of CUSTOM policies for the proxy t. It
-// is used to detect that the policies need more than one provider.
+// groups names all groups of CUSTOM policies for the proxy t. It is used to
+// detect that the policies need more than one provider.
 func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
 	c := &Custom{Provider: g.extensionProviderNames[0]}
 	p := providers[c.Provider]

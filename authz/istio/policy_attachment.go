@@ -116,9 +116,9 @@ func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference
 }
 
 // seesPoliciesFromNamespace reports whether istiod considers policies from the
-// given namespace when it configures the proxy t. The argument kind is the
-// resource kind, such as "AuthorizationPolicy". The result is always true since
-// Istio 1.25. Earlier releases search only some namespaces.
+// given namespace when it configures the proxy t. kind is the resource kind,
+// such as "AuthorizationPolicy". The result is always true since Istio 1.25.
+// Earlier releases search only some namespaces.
 func (t *Target) seesPoliciesFromNamespace(kind, namespace string) bool {
 	if t.Version.requiresPolicyInGatewayNamespace() {
 		return true

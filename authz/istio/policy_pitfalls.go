@@ -274,8 +274,8 @@ var misconfigurationIDsBySeverity = func() (out []string) {
 func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 
 // addMisconfigurationWarning adds a pitfall of the given kind to the result,
-// unless an identical one is already present. The argument field is the path of
-// the affected policy field, and args replace the placeholders in the messages.
+// unless an identical one is already present. field is the path of the affected
+// policy field, and args replace the placeholders in the messages.
 func (e *policyEnforcementAnalyzer) addMisconfigurationWarning(
 	kind policyMisconfigurationKind, field string, args ...any,
 ) {

@@ -100,7 +100,7 @@ func (t *ruleTranslator) translatePrincipalCondition(
 }
 
 // newHeaderToPrincipalFunc returns a function that builds an Envoy RBAC
-// principal matching one value of a request header. The argument is the header
+// principal matching one value of a request header. bracketed is the header
 // name in square brackets, as in request.headers[name].
 func (t *ruleTranslator) newHeaderToPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {

@@ -214,10 +214,10 @@ func (f *ruleField[M]) buildMatcherForAnyValue(t *ruleTranslator, values []strin
 }
 
 // recordDroppedValue handles a policy value that cannot be translated and that
-// istiod would omit. The argument path is the value's field path, and err is
-// the cause. It returns nil if translation can continue without the value. It
-// returns an error if the field is unsupported, or if the whole rule must be
-// dropped because it is an ALLOW rule.
+// istiod would omit. path is the value's field path, and err is the cause. It
+// returns nil if translation can continue without the value. It returns an
+// error if the field is unsupported, or if the whole rule must be dropped
+// because it is an ALLOW rule.
 func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if errors.As(err, new(unsupportedFieldError)) {
 		return fmt.Errorf("%s: %w", path, err)

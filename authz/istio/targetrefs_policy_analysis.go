@@ -80,8 +80,7 @@ func (e *policyEnforcementAnalyzer) checkGatewayRef(ref *typev1beta1.PolicyTarge
 }
 
 // reportMissingTarget records that a targetRef of the policy names an object o
-// that is not in the mesh. The argument path is the field path of that
-// targetRef.
+// that is not in the mesh. path is the field path of that targetRef.
 //
 // Normally the result is a misconfiguration warning of the given kind. If the
 // Mesh describes only part of the cluster, o may still exist, so o is only

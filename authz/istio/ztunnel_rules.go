@@ -180,9 +180,9 @@ func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 }
 
 // ruleMayMatchTrafficFromGateway reports whether the policy rule r might match
-// a connection from the gateway g, when a ztunnel evaluates the rule. The
-// arguments namespace and allow describe the rule's policy: its namespace, and
-// whether its action is ALLOW.
+// a connection from the gateway g, when a ztunnel evaluates the rule. namespace
+// and allow describe the rule's policy: its namespace, and whether its action
+// is ALLOW.
 //
 // The gateway's IP addresses are unknown. A test on the client's IP address is
 // assumed to succeed in an ALLOW rule and to fail in a DENY rule.

@@ -126,10 +126,10 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 }
 
 // FromHTTPPerRoute compiles override, the RBAC configuration of a route,
-// virtual host or weighted cluster. The argument filter is the compiled RBAC
-// filter that it overrides. The override replaces both the enforced and the
-// shadow rules, so an override without an rbac field enforces nothing on that
-// route. The two stat prefixes default to those of filter.
+// virtual host or weighted cluster. filter is the compiled RBAC filter that it
+// overrides. The override replaces both the enforced and the shadow rules, so
+// an override without an rbac field enforces nothing on that route. The two
+// stat prefixes default to those of filter.
 func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, error) {
 	if err := validateProtoMessage(override); err != nil {
 		return nil, err

@@ -48,8 +48,8 @@ func translateMatcherTree(m *matcherv3.Matcher, l rbacFilterKind) (*translatedRu
 }
 
 // addMatcher flattens the xDS matcher m into ordered rules, one for each action
-// in it, and appends them to t.flattenedRules. The argument path lists the
-// conditions that a request must meet to reach m from the root of the tree.
+// in it, and appends them to t.flattenedRules. path lists the conditions that a
+// request must meet to reach m from the root of the tree.
 func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxMatcherDepth {
 		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
@@ -92,8 +92,8 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 
 // addMatcherTree appends the rules for the matcher_tree field of an xDS
 // matcher. Such a matcher reads one request attribute, such as a header, and
-// looks up the value in a map to select a branch. The argument path lists the
-// conditions for reaching m from the root.
+// looks up the value in a map to select a branch. path lists the conditions for
+// reaching m from the root.
 func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
@@ -136,7 +136,7 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 
 // appendRulesForBranch converts m, one branch of a matcher tree, to ordered
 // rules and appends them to t.flattenedRules. The branch is a nested matcher or
-// an action. The argument path lists the conditions for reaching it.
+// an action. path lists the conditions for reaching it.
 func (t *matcherTreeFlattener) appendRulesForBranch(
 	m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int,
 ) error {
@@ -178,8 +178,8 @@ func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionCon
 // has no name.
 //
 // The clause unavailable matches the requests that lack the attribute; if it is
-// nil, no rule is added. The argument path lists the conditions for reaching
-// the matcher from the root of the tree.
+// nil, no rule is added. path lists the conditions for reaching the matcher
+// from the root of the tree.
 func (t *matcherTreeFlattener) addDenyRuleForMissingInput(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
 		t.addRule(authz.Deny, "", copyAndAppendClauses(path, unavailable))

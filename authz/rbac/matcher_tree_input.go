@@ -38,8 +38,8 @@ type matcherTreeDataInput struct {
 }
 
 // translateInput determines which request attribute a matcher reads, such as a
-// header or the source IP. The argument ext is the matcher's "input" extension,
-// for example an HttpRequestHeaderMatchInput.
+// header or the source IP. ext is the matcher's "input" extension, for example
+// an HttpRequestHeaderMatchInput.
 //
 // translateInput returns an error for some inputs that Envoy's RBAC filters
 // accept. The client's port, the network namespace and the proxy's environment
@@ -166,10 +166,10 @@ func serverNameInput() *matcherTreeDataInput {
 }
 
 // certificateInput returns a matcherTreeDataInput that tests names in the
-// client's certificate. The argument names selects the URI SANs, the DNS SANs
-// or the subject. Multiple names are joined by commas before matching. If a
-// connection without TLS reaches such a test, Envoy stops evaluating the
-// matcher tree and denies the request.
+// client's certificate. names selects the URI SANs, the DNS SANs or the
+// subject. Multiple names are joined by commas before matching. If a connection
+// without TLS reaches such a test, Envoy stops evaluating the matcher tree and
+// denies the request.
 func certificateInput(names authz.CertificateNames) *matcherTreeDataInput {
 	in := newStringAttributeDataInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}

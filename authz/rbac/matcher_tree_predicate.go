@@ -140,9 +140,8 @@ func (t *matcherTreeFlattener) translateSinglePredicate(
 }
 
 // translateInputMatcher converts config, a custom input matcher, to a clause on
-// the request attribute that the argument in describes. Only the IP and
-// metadata matchers are supported, whose results depend on nothing but the
-// request.
+// the request attribute that the input in describes. Only the IP and metadata
+// matchers are supported, whose results depend on nothing but the request.
 func translateInputMatcher(config *anypb.Any, in *matcherTreeDataInput) (authz.Clause, error) {
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata

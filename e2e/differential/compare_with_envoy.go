@@ -62,9 +62,9 @@ func newReport() *Report {
 const maxReportedFailures = 8
 
 // CompareHTTP generates random policy sets and HTTP requests from seed, and
-// compares the decisions of package authz with those of the Envoy e. The
-// argument pairs is the minimum number of comparisons. CompareHTTP stops early
-// after maxReportedFailures failures.
+// compares the decisions of package authz with those of the Envoy e. pairs is
+// the minimum number of comparisons. CompareHTTP stops early after
+// maxReportedFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.ComparisonCount < pairs && r.FailureCount < maxReportedFailures; load++ {

@@ -252,8 +252,8 @@ func (i installation) hostsFileEntries() string {
 	return fmt.Sprintf("%s %s %[2]s.cluster.local %s\n", nodeIP, host, strings.TrimSuffix(host, ".svc"))
 }
 
-// copyFiles copies the files of one directory (the first argument) into another
-// (the second argument). It does not copy subdirectories.
+// copyFiles copies the files of the directory from into the directory to. It
+// does not copy subdirectories.
 func copyFiles(from, to string, mode os.FileMode) error {
 	files, err := filepath.Glob(filepath.Join(from, "*"))
 	if err != nil {

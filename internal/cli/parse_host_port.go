@@ -45,9 +45,8 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 }
 
 // parseBaseURL returns the URL to which the paths of admin endpoints are
-// appended. The text argument is either an address that parseHostPort accepts
-// or a URL with a path, such as that of a reverse proxy in front of the admin
-// port.
+// appended. text is either an address that parseHostPort accepts or a URL with
+// a path, such as that of a reverse proxy in front of the admin port.
 func parseBaseURL(text string, defaultPort uint16) (string, error) {
 	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
 		(u.Scheme == "https" || u.Port() != "" && strings.Trim(u.Path, "/") != "") {

@@ -309,9 +309,9 @@ func (f *File) reportDroppedLines() {
 func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == "/dev/stderr" }
 
 // flush writes the buffered log lines to the file. It uses two alternating
-// buffers, so that logging can continue during the write. The argument spare
-// becomes the buffer for new lines. The buffer that was just written is
-// returned, and should be passed as spare to the next call.
+// buffers, so that logging can continue during the write. spare becomes the
+// buffer for new lines. The buffer that was just written is returned, and
+// should be passed as spare to the next call.
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf

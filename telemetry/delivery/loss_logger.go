@@ -61,9 +61,9 @@ func (l *LossLogger) Add(n uint64, err error) {
 // Tell logs the number of spans or log entries that have been lost, but at most
 // once per [Quiet] interval.
 //
-// The argument accepted must be true if the collector has just accepted a
-// batch. If an outage was logged earlier and no losses remain to be logged,
-// Tell then logs that the collector has recovered.
+// Set accepted if the collector has just accepted a batch. If an outage was
+// logged earlier and no losses remain to be logged, Tell then logs that the
+// collector has recovered.
 func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostItemCount > 0 && time.Since(l.lastLossLogTime) >= Quiet:

@@ -72,8 +72,8 @@ type Sender struct {
 
 // Send delivers one batch by calling the function attempt. It retries if the
 // call times out or returns a [RetryableError], until ctx is done or the batch
-// is older than s.Keep. The batch's age is measured from the argument since,
-// the time at which its newest item was queued.
+// is older than s.Keep. The batch's age is measured from since, which is the
+// time at which its newest item was queued.
 //
 // Send always makes at least one attempt, however old the batch is. It returns
 // the error of the last attempt.

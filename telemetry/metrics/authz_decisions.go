@@ -56,8 +56,8 @@ const (
 	overflowPolicyLabel = "other"
 )
 
-// NewDecisions returns an empty set of authorization decision counters. Its
-// argument is the clock, usually [time.Now].
+// NewDecisions returns an empty set of authorization decision counters. now is
+// the clock, usually [time.Now].
 func NewDecisions(now func() time.Time) *Decisions {
 	return &Decisions{now: now, seriesByLabels: map[DecisionLabels]*decisionSeries{}}
 }

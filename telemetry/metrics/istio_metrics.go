@@ -199,9 +199,9 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 }
 
 // ObserveMessages adds to the gRPC message counters for the stream that r
-// describes. The arguments requests and responses are the numbers of messages
-// since the previous call for that stream. The argument v holds the stream's
-// custom label values, as returned by [Chain.Values].
+// describes. requests and responses are the numbers of messages since the
+// previous call for that stream. v holds the stream's custom label values, as
+// returned by [Chain.Values].
 //
 // Call ObserveMessages once per [Chain.ReportingInterval], and again when the
 // stream ends.

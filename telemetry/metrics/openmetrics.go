@@ -84,9 +84,9 @@ func (o *openMetricsWriter) convertLine(line []byte) {
 }
 
 // writeFamilyHeader appends the OpenMetrics HELP and TYPE lines for one metric
-// to the output. The argument declared is the text after "# TYPE " in the
-// Prometheus input, such as "requests_total counter". Quotes in the help text
-// are escaped, as OpenMetrics requires.
+// to the output. declared is the text after "# TYPE " in the Prometheus input,
+// such as "requests_total counter". Quotes in the help text are escaped, as
+// OpenMetrics requires.
 func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 	name, kind, _ := bytes.Cut(declared, []byte(" "))
 	written := name

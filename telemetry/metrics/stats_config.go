@@ -255,8 +255,8 @@ func parseCELStringLiteral(expr string) (string, bool) {
 
 // conditionMatches reports whether the metric override r applies to a request
 // or connection. It does if r has no CEL match condition, or if the condition
-// is true. The argument values holds the precomputed results of all CEL
-// expressions in the stats configuration.
+// is true. values holds the precomputed results of all CEL expressions in the
+// stats configuration.
 func (r *metricOverrideRule) conditionMatches(values []string) bool {
 	return r.celConditionIndex == noMatchCondition ||
 		r.celConditionIndex < len(values) && values[r.celConditionIndex] == celTrueAsString
@@ -264,8 +264,8 @@ func (r *metricOverrideRule) conditionMatches(values []string) bool {
 
 // isMetricDropped reports whether a metric must not be recorded for a request
 // or connection. That is the case if one of the metric's overrides in rules
-// drops the metric and its match condition is met. The argument values holds
-// the precomputed results of the CEL expressions in the stats configuration.
+// drops the metric and its match condition is met. values holds the precomputed
+// results of the CEL expressions in the stats configuration.
 func isMetricDropped(rules []metricOverrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r metricOverrideRule) bool {
 		return r.dropsMetric && r.conditionMatches(values)

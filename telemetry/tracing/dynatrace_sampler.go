@@ -36,8 +36,8 @@ type rootSpanLimiter struct{ currentMinute, requestCount atomic.Int64 }
 //
 // In each minute, the first perMinute/2 requests are all sampled. Half of the
 // next perMinute/2 requests are sampled, then a quarter, and so on. The low
-// bits of the argument random, which is derived from the trace ID, select which
-// requests those are.
+// bits of random, which is derived from the trace ID, select which requests
+// those are.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.currentMinute.Load(); last != minute && r.currentMinute.CompareAndSwap(last, minute) {

@@ -100,7 +100,7 @@ type spanExporter struct {
 }
 
 // newSpanQueue returns a queue that sends spans in batches through the given
-// exporter. The argument size is the maximum number of queued spans.
+// exporter. size is the maximum number of queued spans.
 //
 // A batch holds at most 500 spans or 2 MiB, which is half the default message
 // limit of a gRPC server. One client's long headers therefore cannot make the

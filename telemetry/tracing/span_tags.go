@@ -118,8 +118,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 }
 
 // computeSpanErrorStatus returns the error status of an OpenTelemetry span
-// after the tag t is added to it. The argument wasFailed is the status before
-// that.
+// after the tag t is added to it. wasFailed is the status before that.
 //
 // Envoy derives the error status from the HTTP and gRPC status code tags,
 // including custom ones. It ignores the "error" tag, which is also set when a

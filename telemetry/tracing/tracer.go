@@ -52,9 +52,9 @@ type Tracer struct {
 	rootSpansPerMinute uint32 // 0 means no limit
 }
 
-// Tracer creates the tracer for an Envoy HTTP connection manager. The argument
-// c is the manager's tracing configuration, and id is its request ID
-// configuration. If c is nil, the tracer is nil.
+// Tracer creates the tracer for an Envoy HTTP connection manager. c is the
+// manager's tracing configuration, and id is its request ID configuration. If c
+// is nil, the tracer is nil.
 //
 // The result unsupported lists the settings that are ignored. The error reports
 // an invalid field or an unsupported tracing provider. Provider errors are also
@@ -238,9 +238,9 @@ type Span struct {
 
 // Start starts the span for a request with the headers h, which may be nil. If
 // h contains trace context, the span joins that trace; otherwise it starts a
-// new one. The argument reason is the sampling decision from [Tracer.Decide],
-// but a sampling decision in the headers takes precedence. Start returns the
-// zero Span if no tracing provider is configured.
+// new one. reason is the sampling decision from [Tracer.Decide], but a sampling
+// decision in the headers takes precedence. Start returns the zero Span if no
+// tracing provider is configured.
 func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	if t == nil || t.exporter == nil {
 		return Span{}
@@ -382,9 +382,9 @@ func (s *Span) Sampled() bool { return s.tracer != nil && s.spanContext.sampled 
 // Finish ends the span and queues it for export. It does nothing if the span is
 // not sampled or the request r is a health check.
 //
-// The argument operation is the span name from the route's decorator. The
-// tracing.operation setting overrides it. If the name is empty, Envoy's default
-// is used: the request's host for Zipkin, and "ingress" for OpenTelemetry.
+// operation is the span name from the route's decorator. The tracing.operation
+// setting overrides it. If the name is empty, Envoy's default is used: the
+// request's host for Zipkin, and "ingress" for OpenTelemetry.
 func (s *Span) Finish(r *telemetry.Record, operation string) {
 	if !s.Sampled() || r.HealthCheck {
 		return

@@ -54,10 +54,9 @@ type configDumpError struct {
 	message string
 }
 
-// applyFieldMask implements the mask query parameter of /config_dump. The
-// argument text is a comma-separated list of field paths. applyFieldMask
-// returns the sections that have all of these fields, with their other fields
-// removed.
+// applyFieldMask implements the mask query parameter of /config_dump. text is a
+// comma-separated list of field paths. applyFieldMask returns the sections that
+// have all of these fields, with their other fields removed.
 func applyFieldMask(sections []configDumpSection, text string) ([]proto.Message, *configDumpError) {
 	m := parseFieldMask(text)
 	var kept []proto.Message

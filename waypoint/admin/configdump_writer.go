@@ -118,8 +118,8 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 
 // writeJSONObject writes the message m as a JSON object, with its fields in
 // declaration order. If large repeated fields were removed from m to save
-// memory, the argument lists holds their serialized elements. If typeURL is not
-// empty, the object is written as a google.protobuf.Any of that type.
+// memory, lists holds their serialized elements. If typeURL is not empty, the
+// object is written as a google.protobuf.Any of that type.
 func (d *configDumpWriter) writeJSONObject(
 	typeURL string, m protoreflect.Message, lists repeatedFieldBytesByNumber, prefix string,
 ) {

@@ -329,9 +329,8 @@ func validateProxyConfig(pc *meshv1.ProxyConfig) error {
 }
 
 // instanceIPs returns the pod's IP addresses without duplicates. The list
-// starts with the argument first, which is the value of INSTANCE_IP. It
-// continues with the interface addresses that are neither loopback nor
-// link-local.
+// starts with first, which is the value of INSTANCE_IP. It continues with the
+// interface addresses that are neither loopback nor link-local.
 func instanceIPs(first string, interfaces func() ([]net.Addr, error)) ([]netip.Addr, error) {
 	var out []netip.Addr
 	if first != "" {

@@ -40,14 +40,13 @@ func defaultProxyConfig() *meshv1.ProxyConfig {
 	}
 }
 
-// mergeProxyConfig parses the argument text as a ProxyConfig in YAML or JSON,
-// and merges it into dst. A field that is present replaces the whole field of
-// dst, even a list or a message. As in Istio, proxyMetadata and proxyHeaders
-// are merged one level deeper.
+// mergeProxyConfig parses text as a ProxyConfig in YAML or JSON, and merges it
+// into dst. A field that is present replaces the whole field of dst, even a
+// list or a message. As in Istio, proxyMetadata and proxyHeaders are merged one
+// level deeper.
 //
 // Unknown fields are added to rep rather than rejected, because the control
-// plane may be newer. The argument source names the origin of the text in those
-// reports.
+// plane may be newer. source names the origin of the text in those reports.
 func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *settingReportList) error {
 	js, err := yaml.YAMLToJSON(text)
 	if err != nil {

@@ -211,8 +211,7 @@ func (c *Cluster) close() {
 
 // closeExpiredIdleConns closes the connections that have been idle for too
 // long. It also removes unused hosts that were created on demand for
-// ORIGINAL_DST or dynamic DNS requests. The argument interval is the time
-// between calls.
+// ORIGINAL_DST or dynamic DNS requests. interval is the time between calls.
 func (c *Cluster) closeExpiredIdleConns(now time.Time, interval time.Duration) {
 	v := c.snapshot.Load()
 	for _, h := range v.hosts {

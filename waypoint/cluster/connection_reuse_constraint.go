@@ -33,8 +33,8 @@ type ConnPoolKey struct {
 // returns nil if all requests to the cluster share connections.
 //
 // The server name is the value of the header named by override_auto_sni_header
-// if present, and otherwise the request's authority after route rewrites. The
-// arguments client and local are the addresses of the downstream connection.
+// if present, and otherwise the request's authority after route rewrites.
+// client and local are the addresses of the downstream connection.
 func (c *Cluster) ConnPoolKeyForRequest(q *message.Head, client, local netip.AddrPort) *ConnPoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {

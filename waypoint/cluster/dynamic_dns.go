@@ -64,8 +64,7 @@ type dnsCacheEntry struct {
 
 // pickHost returns the host for the DNS name in authority, and resolves the
 // name if necessary. The destination port is the one in authority, if any.
-// Otherwise it is the argument port, or the cluster's default port if that
-// argument is 0.
+// Otherwise port applies, or the cluster's default port if port is 0.
 func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")

@@ -136,10 +136,10 @@ func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 // markDownHostsAsExcluded decides which of the unreachable or unresponsive
 // hosts the load balancer skips. By default, it skips all of them.
 //
-// The argument ejected is the number of hosts that outlier detection has
-// ejected. If max_ejection_percent is set explicitly, it limits the sum of the
-// skipped and the ejected hosts. If no responsive host remains, no host is
-// skipped, because a heuristic must not cause requests to be rejected.
+// ejected is the number of hosts that outlier detection has ejected. If
+// max_ejection_percent is set explicitly, it limits the sum of the skipped and
+// the ejected hosts. If no responsive host remains, no host is skipped, because
+// a heuristic must not cause requests to be rejected.
 func markDownHostsAsExcluded(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {

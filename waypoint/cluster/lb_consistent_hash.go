@@ -39,11 +39,10 @@ type ringEntry struct {
 	host *Host
 }
 
-// newHashRing builds the ring for RING_HASH load balancing. The argument size
-// is the minimum number of ring entries. The argument shares lists the hosts,
-// each with the fraction of the entries that it should get. The ring grows
-// beyond size if needed, so that the host with the smallest fraction gets a
-// whole number of entries.
+// newHashRing builds the ring for RING_HASH load balancing. size is the minimum
+// number of ring entries. shares lists the hosts, each with the fraction of the
+// entries that it should get. The ring grows beyond size if needed, so that the
+// host with the smallest fraction gets a whole number of entries.
 func newHashRing(shares []normalizedHostWeight, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {

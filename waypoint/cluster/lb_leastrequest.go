@@ -39,8 +39,7 @@ func (g *loadBalancerHostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atom
 
 // pickByEffectiveWeight picks a host in proportion to its effective weight: the
 // configured weight, reduced by the host's active requests and by slow start.
-// slowStart may be nil. The argument turn is the number of picks that the
-// cluster has made.
+// slowStart may be nil. turn is the number of picks that the cluster has made.
 func (g *loadBalancerHostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxWeightedPickCandidates]*Host
 	var upTo [maxWeightedPickCandidates]float64

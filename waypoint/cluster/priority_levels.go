@@ -187,8 +187,8 @@ func (l *lbPriorityLevel) normalizedHostWeights() []normalizedHostWeight {
 }
 
 // appendNormalizedWeights appends to out the fraction of a consistent hash
-// table that each host in the set should get. The argument size is the fraction
-// for the whole set, and it is divided among the hosts by weight.
+// table that each host in the set should get. size is the fraction for the
+// whole set, and it is divided among the hosts by weight.
 func (g *loadBalancerHostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
 	for _, h := range g.hosts {
 		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})

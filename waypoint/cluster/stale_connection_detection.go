@@ -83,9 +83,9 @@ func endpointTLSKey(hops []compiled.Hop) string {
 }
 
 // closeWhenReplacedByNewHost closes h when a configuration update creates a new
-// Host for the same endpoint. The argument tightened must be true if the update
-// enabled TLS to the endpoint or made TLS stricter. In that case, long-lived
-// streams to h, such as WebSockets, must also end.
+// Host for the same endpoint. Set tightened if the update enabled TLS to the
+// endpoint or made TLS stricter. In that case, long-lived streams to h, such as
+// WebSockets, must also end.
 func (h *Host) closeWhenReplacedByNewHost(tightened bool) {
 	if tightened {
 		h.oldestVersionWithCurrentTLS.Store(h.dialConfigVersion.Add(1))

@@ -16,8 +16,8 @@ type warmingState struct {
 
 // computeNextWarmingState returns the state of the cluster's wait for its first
 // endpoints (warming) under the new configuration cfg. It returns nil if the
-// cluster need not wait. The argument last is the wait in progress, or nil. A
-// wait in progress keeps its deadline.
+// cluster need not wait. last is the wait in progress, or nil. A wait in
+// progress keeps its deadline.
 func (c *Cluster) computeNextWarmingState(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.ClusterWarmingTimeout == 0:

@@ -39,8 +39,8 @@ type Config struct {
 
 // ServingChain returns the version of the filter chain c that should serve
 // traffic now. That is normally c itself. While c is still waiting for a
-// resource such as a Wasm module, the result is the previous version of c. The
-// argument c may be nil.
+// resource such as a Wasm module, the result is the previous version of c. c
+// may be nil.
 func (p *Config) ServingChain(c *Chain) *Chain {
 	if previous := p.WarmingChains[c]; previous != nil {
 		return previous

@@ -117,8 +117,8 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	return problems
 }
 
-// ValidateUpdate validates a new version r of an xDS resource. The argument old
-// is the previously accepted version, or the zero Resource if there is none.
+// ValidateUpdate validates a new version r of an xDS resource. old is the
+// previously accepted version, or the zero Resource if there is none.
 // ValidateUpdate returns either the resource to pass to the compiler or the
 // validation errors.
 //
@@ -215,9 +215,9 @@ func (c *ResourceValidator) computeFilterChainNameHash(chain []byte) uint64 {
 }
 
 // validateFilterChain validates the serialized filter chain raw and returns its
-// errors, without adding them to v. The argument i is the chain's index in its
-// listener, for error messages. If the chain is valid, its hash h is added to
-// the cache of valid chains.
+// errors, without adding them to v. i is the chain's index in its listener, for
+// error messages. If the chain is valid, its hash h is added to the cache of
+// valid chains.
 func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {

@@ -36,8 +36,8 @@ type warmingFilterChain struct {
 }
 
 // startChainWarming marks the newly compiled filter chain ch as warming if it
-// needs a resource that has not arrived, such as an extension config. The
-// argument last is the previous version of the chain, or nil.
+// needs a resource that has not arrived, such as an extension config. last is
+// the previous version of the chain, or nil.
 func startChainWarming(ch, last *compiledFilterChain) {
 	switch {
 	case len(ch.pendingResources) == 0:

@@ -127,7 +127,7 @@ func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalLis
 
 // dependenciesUnchanged reports whether a compiled filter chain or cluster can
 // be reused. That is the case if all xDS resources and internal listeners
-// listed in the argument inputs are unchanged.
+// listed in inputs are unchanged.
 //
 // As a side effect, it makes inputs refer to the latest copy of each unchanged
 // resource, so that older copies can be garbage collected.

@@ -153,9 +153,8 @@ func healthFromXDSStatus(h corev3.HealthStatus) compiled.Health {
 	return compiled.Healthy
 }
 
-// resolveEndpoint adds the xDS endpoint lb to the cluster being compiled. The
-// argument ep is its partly compiled form. The effect depends on the endpoint's
-// address:
+// resolveEndpoint adds the xDS endpoint lb to the cluster being compiled. ep is
+// its partly compiled form. The effect depends on the endpoint's address:
 //
 //   - An internal listener with its own filter chains becomes the cluster's
 //     destination.
@@ -256,8 +255,7 @@ func (l *endpointBuilder) addHBONEEndpoint(
 // compileTunnelToOriginalDst returns the settings for a cluster that tunnels
 // each connection to the client's original destination, such as Istio's "encap"
 // cluster. The only endpoint of such a cluster is the internal listener p,
-// which opens the CONNECT tunnel. The argument t is the cluster's transport
-// socket.
+// which opens the CONNECT tunnel. t is the cluster's transport socket.
 func compileTunnelToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
 		h, err := p.buildDialStepsToEndpoint(internalListenerConnInfo{

@@ -178,9 +178,8 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 }
 
 // compilePorts compiles the destination port level of a filter_chain_matcher.
-// The argument onMatch is the branch taken after the authority or address has
-// matched. If onMatch is unsupported, the result selects a filter chain that
-// fails closed.
+// onMatch is the branch taken after the authority or address has matched. If
+// onMatch is unsupported, the result selects a filter chain that fails closed.
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {

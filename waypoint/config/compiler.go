@@ -184,7 +184,7 @@ func (g *configCompilation) compileListeners() {
 }
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
-// that the resources listed in the argument changed can affect.
+// that the resources in changed can affect.
 func (g *configCompilation) compileClusters(changed ChangedResourceNames) map[string]*compiled.Cluster {
 	g.changedClusterNames = slices.Collect(maps.Keys(g.clustersToRecompile(changed)))
 	if len(g.changedClusterNames) == 0 {

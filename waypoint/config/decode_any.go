@@ -131,8 +131,7 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 func messageNameFromURL(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
 // decodeAs decodes the Any message a as a T. It returns an error if a holds
-// another type. The argument want should be an empty T, and is returned if a is
-// nil.
+// another type. want should be an empty T, and is returned if a is nil.
 func decodeAs[T proto.Message](d *protoAnyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil

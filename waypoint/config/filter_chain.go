@@ -194,9 +194,8 @@ func (c *filterChainCompiler) rejectMongoOrZooKeeperMetadata(fs []*listenerv3.Fi
 	}
 }
 
-// compileFilter compiles the network filter f. The argument where identifies f
-// in error messages, and the argument last is true if f is the chain's last
-// filter.
+// compileFilter compiles the network filter f. where identifies f in error
+// messages. Set last if f is the chain's last filter.
 func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
 	packed, err := c.resolveFilterConfig(f.GetName(), f.GetTypedConfig(), f.GetConfigDiscovery())
 	if err != nil {
@@ -234,8 +233,8 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 }
 
 // compileNetworkFilter compiles a network filter that precedes the chain's
-// final filter, such as RBAC, and appends it to the chain. The arguments e and
-// packed are the filter's configuration in decoded and serialized form.
+// final filter, such as RBAC, and appends it to the chain. e and packed are the
+// filter's configuration in decoded and serialized form.
 func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
 	k := c.dependencyRecorder.opt.FilterRegistry.Network[e.TypeName]
 	if k.New == nil && canSkipUnimplementedFilter(e.TypeName) {

@@ -89,9 +89,8 @@ type filterAccessControlInfo struct {
 
 // newFilterRecheckInfo classifies the filter f by whether it can deny or modify
 // requests, and hashes its configuration if it can. After a push, the proxy
-// uses the result to decide whether in-flight requests may continue. The
-// arguments e and packed are the filter's configuration in decoded and
-// serialized form.
+// uses the result to decide whether in-flight requests may continue. e and
+// packed are the filter's configuration in decoded and serialized form.
 func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessControlInfo {
 	entry := filterAccessControlInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
 	if _, ok := f.(filter.NonAuthzHTTPFilter); ok {
@@ -178,11 +177,11 @@ func (c *filterChainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager,
 }
 
 // hashFilterAndPerRouteConfig returns a hash of the named filter's
-// configuration including its per-route settings, for detecting changes. The
-// argument key is the hash without per-route settings, and off is true if the
-// filter is disabled by default. The hash covers each route in rc that
-// configures the filter, including the route's match conditions. Other routes
-// do not affect it.
+// configuration including its per-route settings, for detecting changes. key is
+// the hash without per-route settings, and off is true if the filter is
+// disabled by default. The hash covers each route in rc that configures the
+// filter, including the route's match conditions. Other routes do not affect
+// it.
 func hashFilterAndPerRouteConfig(
 	key recheck.FilterConfigHash, name string, off bool, rc *routev3.RouteConfiguration,
 ) recheck.FilterConfigHash {

@@ -154,8 +154,8 @@ func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo)
 
 // buildDialStepsToCluster returns the steps (TCP dial, TLS handshake, outer
 // CONNECT tunnel) that connect the internal listener p to its upstream cluster.
-// The listener sends its own CONNECT request over the resulting connection. The
-// argument shared holds the filter state that is shared with the upstream.
+// The listener sends its own CONNECT request over the resulting connection.
+// shared holds the filter state that is shared with the upstream.
 func (p *tunnelingListener) buildDialStepsToCluster(
 	e internalListenerConnInfo, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {

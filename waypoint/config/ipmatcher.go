@@ -167,7 +167,7 @@ func buildExactAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.
 // buildAddressTable builds the table that selects filter chains by destination
 // IP address, using the longest matching prefix. If that prefix selects no
 // chain, the lookup tries the shorter matching prefixes, except those with the
-// xDS field exclusive set. The argument fallback is tried last.
+// xDS field exclusive set. fallback is tried last.
 func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactAddressTable(prefixMatches, fallback); out != nil {
 		return out

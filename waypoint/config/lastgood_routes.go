@@ -37,8 +37,7 @@ import (
 // applyRouteFallbackAndWarming performs the last two steps for the newly
 // compiled filter chain ch. If ch is invalid, it tries to keep serving with the
 // last valid routes. If ch needs a resource that has not arrived, it marks ch
-// as waiting (warming). The argument last is the previous version of the chain,
-// or nil.
+// as waiting (warming). last is the previous version of the chain, or nil.
 func (g *configCompilation) applyRouteFallbackAndWarming(ch, last *compiledFilterChain) {
 	if last != nil {
 		if ch.failedValidation {
@@ -65,8 +64,8 @@ type lastGoodRoutes struct {
 // applyLastGoodRoutes tries to repair the invalid filter chain ch by
 // recompiling it with its last valid routes. It leaves ch invalid if the error
 // is outside the routes, or if the new routes have changes that
-// [configCompilation.revertInvalidRoutes] cannot undo. The argument last is the
-// previous chain with the same name.
+// [configCompilation.revertInvalidRoutes] cannot undo. last is the previous
+// chain with the same name.
 func (g *configCompilation) applyLastGoodRoutes(ch, last *compiledFilterChain) {
 	good := last.lastGoodRoutes.routeConfigOrNil()
 	if !last.failedValidation {

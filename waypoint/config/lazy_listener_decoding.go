@@ -36,10 +36,10 @@ func (c *serializedFilterChain) messageBytes() []byte {
 // saves work because one listener can hold 10,000 chains, one per Service, and
 // a push usually changes only one.
 //
-// The argument message is the listener's encoding, divided into slices at
-// protobuf field boundaries. The argument old holds the chains from the
-// previous push, if any. If a slice of message is the same memory as an old
-// chain, that chain is reused without reading the slice.
+// message is the listener's encoding, divided into slices at protobuf field
+// boundaries. old holds the chains from the previous push, if any. If a slice
+// of message is the same memory as an old chain, that chain is reused without
+// reading the slice.
 func decodeListenerExceptChains(
 	message [][]byte, old []serializedFilterChain,
 ) (*listenerv3.Listener, []serializedFilterChain, error) {

@@ -75,8 +75,8 @@ func unsupportedLBPolicyWarning(field string, policy any) string {
 
 // compileLBPolicyList compiles the first supported load balancing policy in the
 // list p into lb, as Envoy does. It returns warnings about skipped policies,
-// because Envoy might have supported and used them. The argument nested is true
-// if p is the endpoint_picking_policy of a wrr_locality policy.
+// because Envoy might have supported and used them. nested is true if p is the
+// endpoint_picking_policy of a wrr_locality policy.
 func (d *protoAnyDecoder) compileLBPolicyList(
 	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
 ) (notes []string) {

@@ -87,8 +87,8 @@ func findPortsMatchingPredicate(
 }
 
 // evalPortPredicate reports whether the predicate p is true for the given port.
-// If the argument edges is non-nil, it also appends the boundaries of all port
-// ranges in p to that slice.
+// If edges is non-nil, it also appends the boundaries of all port ranges in p
+// to that slice.
 func evalPortPredicate(p *listenerv3.ListenerFilterChainMatchPredicate, port int32, edges *[]int32) (bool, error) {
 	count := func(rules []*listenerv3.ListenerFilterChainMatchPredicate) (n int, err error) {
 		for _, r := range rules {

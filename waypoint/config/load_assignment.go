@@ -192,10 +192,10 @@ type compiledEndpoint struct {
 }
 
 // compileEndpointsIncrementally compiles the endpoints of the large
-// ClusterLoadAssignment a and stores them in the argument out. Unchanged
-// endpoints are reused from the previous push, unless the cluster or an
-// internal listener that they refer to has changed. The result counts the xDS
-// fields that a sets, for the report of unsupported configuration.
+// ClusterLoadAssignment a and stores them in out. Unchanged endpoints are
+// reused from the previous push, unless the cluster or an internal listener
+// that they refer to has changed. The result counts the xDS fields that a sets,
+// for the report of unsupported configuration.
 // [compiledClusterSettings.compileEndpoints] handles small resources.
 func (g *configCompilation) compileEndpointsIncrementally(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,

@@ -35,9 +35,8 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *pro
 // compileTunnelingListener compiles an internal listener that sends each
 // connection into a CONNECT tunnel, such as connect_originate. The listener's
 // upstream cluster is looked up later, by
-// [configCompilation.resolveTunnelingListener]. The argument baggage is the
-// value of the baggage header that describes this proxy, for filters that send
-// it upstream.
+// [configCompilation.resolveTunnelingListener]. baggage is the value of the
+// baggage header that describes this proxy, for filters that send it upstream.
 func (d *protoAnyDecoder) compileTunnelingListener(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelingListener {
@@ -168,9 +167,9 @@ func (g *configCompilation) classifyInternalListeners() {
 
 // resolveTunnelingListener returns the named internal listener, which must be
 // one that opens CONNECT tunnels, with its upstream cluster looked up. If that
-// cluster leads to another such listener, the function recurses. The argument
-// visiting lists the listeners on the current path, to detect loops. If nothing
-// has changed since the previous compilation, the same pointer is returned.
+// cluster leads to another such listener, the function recurses. visiting lists
+// the listeners on the current path, to detect loops. If nothing has changed
+// since the previous compilation, the same pointer is returned.
 func (g *configCompilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)

@@ -66,9 +66,9 @@ type unsupportedFieldOccurrences struct {
 }
 
 // checkForFieldsUnsafeToIgnore returns an error if the configuration sets an
-// unsupported xDS field that is unsafe to ignore. The argument ts records which
-// fields are set. The error lists all such fields, except those for which other
-// code, such as the route compiler, already fails closed.
+// unsupported xDS field that is unsafe to ignore. ts records which fields are
+// set. The error lists all such fields, except those for which other code, such
+// as the route compiler, already fails closed.
 func checkForFieldsUnsafeToIgnore(ts ...*xdsFieldSupportStats) error {
 	var errs []error
 	for _, t := range ts {

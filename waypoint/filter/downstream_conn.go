@@ -222,8 +222,8 @@ func (s *FilterStateMap) Get(key string) (string, bool) {
 	return "", false
 }
 
-// Set stores value in the filter state under key. The argument share specifies
-// whether upstream connections inherit the entry.
+// Set stores value in the filter state under key. share specifies whether
+// upstream connections inherit the entry.
 //
 // If an identical entry exists, Set performs no write. A network filter can
 // therefore run again on an open connection without causing a data race with

@@ -15,8 +15,8 @@ type PerRouteFilterEnabler struct{ filters []*perRouteEnabledFilter }
 func (b *PerRouteFilterEnabler) Name() string { return "" }
 
 // WrapFilter returns a wrapper for the filter f that runs f only if the
-// request's route enables it. The argument on is the default for routes without
-// a configuration for f. A route can override the default with an
+// request's route enables it. Routes without a configuration for f default to
+// the value of on. A route can override the default with an
 // [PerRouteEnabledFlag] value. Any other per-route configuration for f enables
 // the filter.
 func (b *PerRouteFilterEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {

@@ -80,8 +80,8 @@ type GRPCMessageCounts struct {
 type perFilterRequestState struct{ owner, value any }
 
 // FilterPrivateData returns the private value that a filter has stored for this
-// request with [Exchange.SetFilterPrivateData], or nil if there is none. The
-// argument owner is the key, which is usually the filter itself.
+// request with [Exchange.SetFilterPrivateData], or nil if there is none. owner
+// is the key, which is usually the filter itself.
 func (x *Exchange) FilterPrivateData(owner any) any {
 	for i := range x.privateDataByFilter {
 		if x.privateDataByFilter[i].owner == owner {
@@ -109,7 +109,7 @@ func (x *Exchange) Reset() {
 }
 
 // SetFilterPrivateData stores a filter's private value until the request ends.
-// The argument owner identifies the filter. A nil value removes the entry.
+// owner identifies the filter. A nil value removes the entry.
 // SetFilterPrivateData may be called only from Request, Response and Finish,
 // because the request body is processed on another goroutine.
 func (x *Exchange) SetFilterPrivateData(owner, value any) {

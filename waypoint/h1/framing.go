@@ -44,9 +44,9 @@ type framingHeaders struct {
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
-// with lowercase names, and returns the block as a string. The integer argument
-// is the size of the request line or status line, which counts toward the
-// header size limit.
+// with lowercase names, and returns the block as a string. size is the length
+// of the request line or status line, which counts toward the header size
+// limit.
 func (c *framingHeaders) parseHeaders(
 	b []byte, buf *connBuffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {

@@ -17,9 +17,9 @@ type headerLine struct {
 
 // parseHeaderLines validates the header lines in b, from offset pos to the
 // empty line that ends them. It converts the header names to lowercase in
-// place, and appends the offsets of each name and value to the given slice. The
-// argument size is the size of the request line or status line, which counts
-// toward the header size limit.
+// place, and appends the offsets of each name and value to the given slice.
+// size is the size of the request line or status line, which counts toward the
+// header size limit.
 func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Options) ([]headerLine, error) {
 	for {
 		eol := bytes.IndexByte(b[pos:], '\n') + pos

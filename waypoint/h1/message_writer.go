@@ -283,8 +283,8 @@ func (w *messageWriter) close() error {
 }
 
 // discardUnsentHeaders drops the buffered headers of the current message, so
-// that the caller can write different headers instead. It returns its argument
-// err unchanged, for use in a return statement.
+// that the caller can write different headers instead. It returns err
+// unchanged, for use in a return statement.
 func (w *messageWriter) discardUnsentHeaders(err error) error {
 	w.releaseBuffer()
 	w.beginMessage()

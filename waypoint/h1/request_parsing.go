@@ -195,9 +195,9 @@ func (c *framingHeaders) setAuthorityFromHost(h *message.Head) error {
 	return nil
 }
 
-// ValidAuthority reports whether its argument has the form host or host:port,
-// without user information. The host is a name, an IPv4 address or an IPv6
-// address in brackets. The port is a decimal number from 0 to 65535.
+// ValidAuthority reports whether the authority a has the form host or
+// host:port, without user information. The host is a name, an IPv4 address or
+// an IPv6 address in brackets. The port is a decimal number from 0 to 65535.
 func ValidAuthority(a string) bool {
 	host, port := a, ""
 	if strings.HasPrefix(a, "[") {

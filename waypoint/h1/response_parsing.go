@@ -85,8 +85,7 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 // adjustResponseFraming corrects fr, which describes how the response body is
 // delimited, for the cases in which Content-Length and Transfer-Encoding do not
 // decide that. For example, a response to a HEAD request and a 204 response
-// have no body. The argument q describes the request. See RFC 9112, 6.3, rules
-// 1, 2 and 8.
+// have no body. q describes the request. See RFC 9112, 6.3, rules 1, 2 and 8.
 func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {

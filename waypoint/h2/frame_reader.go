@@ -344,9 +344,8 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 }
 
 // acceptDataFrameOrResetStream reports whether the stream s accepts an incoming
-// DATA frame. The two integer arguments are the frame's total length and its
-// payload length, in that order. If it returns false, the stream has been
-// reset.
+// DATA frame. frame is the frame's total length, and data is its payload
+// length. If it returns false, the stream has been reset.
 func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()

@@ -304,9 +304,8 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload
 const tlsRecordSize = 16 << 10
 
 // buildVectoredWriteBuffers appends the slices for one vectored write to bufs
-// and returns the result. The argument b holds serialized frames. The argument
-// blocks holds DATA payloads that are sent without copying, each of which
-// belongs at a given offset in b.
+// and returns the result. b holds serialized frames. blocks holds DATA payloads
+// that are sent without copying, each of which belongs at a given offset in b.
 //
 // Where possible, each slice is a whole number of TLS records long. For that
 // purpose, every payload buffer has spare bytes in front of its data. The

@@ -206,9 +206,9 @@ func (m *encodedHeaderCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, val
 }
 
 // recordEncoding updates the cache after package hpack has encoded a header.
-// The last argument holds the encoded bytes. If they are a table index, they
-// are stored in the slot s. If they add the header to the HPACK table, the
-// whole cache is invalidated. The cache retains name and value.
+// code holds the encoded bytes. If they are a table index, they are stored in
+// the slot s. If they add the header to the HPACK table, the whole cache is
+// invalidated. The cache retains name and value.
 func (m *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
@@ -263,8 +263,8 @@ func staticNameIndex(name string) uint {
 }
 
 // appendHPACKInt appends n as an HPACK integer with a prefix of the given
-// number of bits (RFC 7541, 5.1). The argument first holds the bits that
-// precede the prefix in the first byte.
+// number of bits (RFC 7541, 5.1). first holds the bits that precede the prefix
+// in the first byte.
 func appendHPACKInt(b []byte, first byte, bits, n uint) []byte {
 	limit := uint(1)<<bits - 1
 	if n < limit {

@@ -48,8 +48,8 @@ type SuspendableStreamHandler interface {
 // handler without using the stream again. The stream stays open.
 //
 // Before it returns true, WaitReadableOrReleaseGoroutine obtains a continuation
-// function from its argument (see [SuspendableStreamHandler]). A new goroutine
-// calls that function when data, the end of the stream or an error arrives. The
+// function from handler (see [SuspendableStreamHandler]). A new goroutine calls
+// that function when data, the end of the stream or an error arrives. The
 // function then acts as the stream's handler, under the same rules.
 func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (suspended bool) {
 	r := &t.recv

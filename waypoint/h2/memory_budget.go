@@ -95,9 +95,9 @@ func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, u
 const normalInitialWindow = 64 << 10
 
 // initialWindow returns the stream window, in bytes, that a connection should
-// announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is the configured size,
-// passed as the argument usual, unless b has reduced the window to save memory.
-// The argument client is true for a client connection. b may be nil.
+// announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is usual, the configured
+// size, unless b has reduced the window to save memory. client is true for a
+// client connection. b may be nil.
 func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {

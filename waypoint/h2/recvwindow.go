@@ -59,8 +59,8 @@ const maxBytesBeforeWindowUpdate = 256 << 10
 
 // nextWindowUpdateIncrement returns the increment of the WINDOW_UPDATE to send
 // after data has been read from the stream. It returns 0 until the increment
-// reaches half the window or maxBytesBeforeWindowUpdate. The argument queued is
-// the number of bytes that remain in the receive queue.
+// reaches half the window or maxBytesBeforeWindowUpdate. queued is the number
+// of bytes that remain in the receive queue.
 func (w *recvWindow) nextWindowUpdateIncrement(queued int, c *Conn) uint32 {
 	w.didReaderDrainBuffer = w.didReaderDrainBuffer || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {

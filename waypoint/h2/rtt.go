@@ -82,7 +82,7 @@ type RTTReporter interface {
 
 // currentRTT estimates the connection's current round-trip time. The value that
 // the transport reports is only a lower bound, because it covers only the next
-// network hop. The argument now is the time since c.startTime, in nanoseconds.
+// network hop. now is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
 	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextSocketRTTPollTime.Load() {

@@ -60,9 +60,8 @@ const (
 )
 
 // updateIfConnWindowGrew recomputes the limits on how much of the connection's
-// send window each stream may use. The argument is the current connection
-// window. The method does nothing unless that window is the largest seen so
-// far.
+// send window each stream may use. window is the current connection window. The
+// method does nothing unless that window is the largest seen so far.
 //
 // One stream alone may use slightly more than half of the window. With less, it
 // could stall, because receivers send a connection WINDOW_UPDATE only after

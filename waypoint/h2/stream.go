@@ -310,10 +310,9 @@ func notSentError(cause error) error {
 
 var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 
-// waitWritable blocks until s may append a frame to the output. The argument
-// data is true for a DATA frame and false for a HEADERS frame. It returns an
-// error if the stream can no longer write. The caller must hold
-// s.conn.writer.mu.
+// waitWritable blocks until s may append a frame to the output. data is true
+// for a DATA frame and false for a HEADERS frame. It returns an error if the
+// stream can no longer write. The caller must hold s.conn.writer.mu.
 func (s *Stream) waitWritable(data bool) error {
 	o, w := &s.conn.writer, &s.send
 	for {

@@ -139,9 +139,9 @@ const (
 )
 
 // failReadsAndWrites makes further reads and writes on the reset stream s
-// return the error e. The argument keep specifies whether data that has already
-// been received can still be read first. If rst is true, an RST_STREAM frame is
-// also queued for the peer.
+// return the error e. keep specifies whether data that has already been
+// received can still be read first. If rst is true, an RST_STREAM frame is also
+// queued for the peer.
 func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep unreadDataPolicyOnReset) {
 	r := &s.recv
 	r.mu.Lock()

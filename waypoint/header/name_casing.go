@@ -34,9 +34,9 @@ func NewNameCasing(properOthers bool) *NameCasing {
 	return &NameCasing{originalByLowerName: map[string]string{}, properCase: properOthers}
 }
 
-// Add records the original spelling of a header name. The first argument is the
-// name in lowercase, and the second is the name as it was received. As in
-// Envoy, the first spelling of a repeated name is used.
+// Add records the original spelling of a header name. lower is the name in
+// lowercase, and written is the name as it was received. As in Envoy, the first
+// spelling of a repeated name is used.
 func (s *NameCasing) Add(lower, written string) {
 	if _, ok := s.originalByLowerName[lower]; !ok {
 		s.originalByLowerName[lower] = written

@@ -77,8 +77,8 @@ type Recorder struct {
 }
 
 // Observe adds the finished request or TCP connection r to the recent traffic
-// statistics of its Service. The argument handle caches which Service that is.
-// Use one handle per filter chain, and pass it with every record of that chain.
+// statistics of its Service. handle caches which Service that is. Use one
+// handle per filter chain, and pass it with every record of that chain.
 func (h *Recorder) Observe(handle *CachedServiceCounters, r *telemetry.Record) {
 	if h == nil {
 		return

@@ -95,7 +95,7 @@ func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) 
 const commonTLSContextFieldPath = "common_tls_context"
 
 // compileCommonContext compiles the CommonTlsContext ctx, and records that the
-// proxy needs the SDS secrets that ctx refers to. The argument outer is the
+// proxy needs the SDS secrets that ctx refers to. outer is the
 // UpstreamTlsContext or DownstreamTlsContext that contains ctx. An unsupported
 // field in outer is an error.
 func (s *SecretStore) compileCommonContext(

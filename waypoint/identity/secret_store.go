@@ -91,9 +91,9 @@ func NewStore(o StoreOptions) *SecretStore {
 func (s *SecretStore) Close() { s.watcher.close() }
 
 // getOrCreateEntry returns the entry for the named secret, creating it if
-// necessary. If the argument required is true, it also marks the secret as
-// needed by a TLS context. The first time that happens for a file-based secret,
-// the store loads its files and starts watching them.
+// necessary. If required is true, it also marks the secret as needed by a TLS
+// context. The first time that happens for a file-based secret, the store loads
+// its files and starts watching them.
 func (s *SecretStore) getOrCreateEntry(name string, required bool) *currentSecretHolder {
 	s.mu.Lock()
 	e := s.getOrCreateEntryLocked(name)

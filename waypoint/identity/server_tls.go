@@ -110,9 +110,9 @@ func (c *ServerContext) ClientVerificationSettings() ClientVerificationSettings 
 
 // ReverifyOpenConnection checks whether the client of an established TLS
 // connection would still be accepted under the current settings and trust
-// bundle. It returns an error if not. The argument cs is the connection's TLS
-// state. Certificate expiry is checked at the time given by handshake, because
-// a connection may stay open after its certificate expires.
+// bundle. It returns an error if not. cs is the connection's TLS state.
+// Certificate expiry is checked at the time given by handshake, because a
+// connection may stay open after its certificate expires.
 func (c *ServerContext) ReverifyOpenConnection(cs tls.ConnectionState, handshake time.Time) error {
 	switch {
 	case c.requireSNI && cs.ServerName == "":

@@ -6,9 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// QueryParam returns the first value of the named query parameter. The second
-// result reports whether the parameter has further values, and the third
-// whether it is present.
+// QueryParam returns the first value of the named query parameter. more reports
+// whether the parameter has further values, and ok whether it is present.
 //
 // Names and values are decoded with the given function, which is
 // [LeaveQueryValueEncoded] or [PercentDecode]. Envoy's routes compare the raw

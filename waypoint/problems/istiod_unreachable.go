@@ -12,9 +12,8 @@ import (
 const istiodUnreachableGracePeriod = 5 * time.Second
 
 // NewIstiodReachabilityCheck returns a [CheckFunc] that reports a problem while
-// the given xDS client cannot reach istiod. The time argument is the waypoint's
-// start time. The callback reports whether the waypoint has a configuration to
-// serve.
+// the given xDS client cannot reach istiod. started is the waypoint's start
+// time. The callback reports whether the waypoint has a configuration to serve.
 func NewIstiodReachabilityCheck(client *xdsclient.Client, started time.Time, serving func() bool) CheckFunc {
 	return func() []Problem {
 		st := client.Status()

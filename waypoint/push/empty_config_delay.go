@@ -56,8 +56,8 @@ func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (c
 // computeRemainingDelay returns how much longer the proxy must wait before it
 // replaces activeConfig with nextConfig. The result is 0 unless nextConfig
 // removes all listeners or all clusters. The first call with such a
-// configuration starts the delay. The argument stream is the sequence number of
-// the current xDS stream, for detecting reconnects.
+// configuration starts the delay. stream is the sequence number of the current
+// xDS stream, for detecting reconnects.
 func (w *emptyConfigDelayer) computeRemainingDelay(
 	activeConfig, nextConfig *compiled.Config, stream uint64,
 ) time.Duration {
@@ -87,8 +87,8 @@ func (w *emptyConfigDelayer) computeRemainingDelay(
 // removal by repeating it on a new xDS stream. Only the first confirmation
 // returns true.
 //
-// The argument nextConfig is the configuration that results from the response,
-// and stream is the sequence number of the xDS stream that delivered it.
+// nextConfig is the configuration that results from the response, and stream is
+// the sequence number of the xDS stream that delivered it.
 func (w *emptyConfigDelayer) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {

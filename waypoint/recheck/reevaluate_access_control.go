@@ -48,8 +48,8 @@ func (p *AccessControlFilterList) AppendFilterThatCanDeny(key FilterConfigHash) 
 }
 
 // AddRequestMutatingFilter appends a filter that can change a request's
-// attributes, such as its headers, but never rejects a request. The argument
-// key is the hash of the filter's configuration.
+// attributes, such as its headers, but never rejects a request. key is the hash
+// of the filter's configuration.
 func (p *AccessControlFilterList) AddRequestMutatingFilter(key FilterConfigHash) {
 	p.runOnceFilters = append(p.runOnceFilters, runOnceFilter{filterConfigHash: key})
 }
@@ -86,15 +86,15 @@ func CheckConnection(old, current *AccessControlFilterList, c *filter.Conn) Deci
 // in flight.
 //
 // The proxy keeps a copy of the request's attributes from before the first
-// filter, and another from after each non-RBAC filter. The argument stages is
-// the index of the copy to evaluate p on. The argument stale is true if the new
-// configuration's filters might have modified the request differently. The
-// result certain is false if no reliable decision is possible.
+// filter, and another from after each non-RBAC filter. stages is the index of
+// the copy to evaluate p on. stale is true if the new configuration's filters
+// might have modified the request differently. The result certain is false if
+// no reliable decision is possible.
 type rbacEvaluatorFunc func(p filter.StatelessAuthzFilter, stages int, stale bool) (denial *filter.Denial, certain bool)
 
 // recheckAgainstNewFilters decides whether an in-flight request or connection
-// is kept, drained or denied after a push. The argument old lists the filters
-// that it passed, and current lists the filters of the new configuration.
+// is kept, drained or denied after a push. old lists the filters that it
+// passed, and current lists the filters of the new configuration.
 //
 // Non-RBAC filters cannot be run again. The function only checks that each
 // current one appears among the old ones, in the same order. RBAC filters can

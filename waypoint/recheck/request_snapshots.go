@@ -131,11 +131,10 @@ type ImmutableRequestAttributes struct {
 }
 
 // CheckRequest decides whether an in-flight request is kept, drained or denied
-// after a configuration push. The argument old lists the HTTP filters that the
-// request passed, and current lists those of the new configuration. The
-// argument s holds the copies of the request that were saved as it passed the
-// old filters. The argument fixed holds the attributes that no filter can
-// change, such as the connection.
+// after a configuration push. old lists the HTTP filters that the request
+// passed, and current lists those of the new configuration. s holds the copies
+// of the request that were saved as it passed the old filters. fixed holds the
+// attributes that no filter can change, such as the connection.
 func CheckRequest(
 	old, current *AccessControlFilterList, s *SavedRequestAttributes, fixed ImmutableRequestAttributes,
 ) Decision {

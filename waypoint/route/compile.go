@@ -96,7 +96,7 @@ var errUnsupported = errors.New("is not supported")
 // failRouteIfUnsupported keeps an unsupported feature from invalidating the
 // whole route configuration. If err wraps errUnsupported, it makes only the
 // affected routes fail closed, and returns nil. It returns any other error
-// unchanged. The argument path names the xDS field, for messages.
+// unchanged. path names the xDS field, for messages.
 func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err

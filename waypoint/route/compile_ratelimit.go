@@ -46,9 +46,9 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 }
 
 // CompileHeaders compiles the list of headers that a filter is configured to
-// add. The first argument is the name of the xDS field without its "_to_add"
-// suffix, such as "response_headers". It also returns a warning for each
-// setting that it ignores.
+// add. field is the name of the xDS field without its "_to_add" suffix, such as
+// "response_headers". It also returns a warning for each setting that it
+// ignores.
 func CompileHeaders(
 	field string, add []*corev3.HeaderValueOption, o Options,
 ) (ops HeaderOps, notes []string, err error) {
@@ -57,10 +57,10 @@ func CompileHeaders(
 	return ops, c.ignoredFieldWarnings, err
 }
 
-// compileRateLimits compiles a list of xDS rate_limits. The argument path is
-// the field path of the enclosing route or virtual host, for warnings. If the
-// returned error wraps errUnsupported, the caller must fail closed. Ignoring
-// the limit would allow requests that it should reject.
+// compileRateLimits compiles a list of xDS rate_limits. path is the field path
+// of the enclosing route or virtual host, for warnings. If the returned error
+// wraps errUnsupported, the caller must fail closed. Ignoring the limit would
+// allow requests that it should reject.
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
@@ -196,8 +196,8 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 
 // newRateLimitActionWithMatchers returns a rate limit action that produces the
 // descriptor entry key=value for requests that match all the given conditions.
-// If the argument expect, the action's expect_match field, is false, the entry
-// is produced for the requests that do not match instead.
+// If expect, the action's expect_match field, is false, the entry is produced
+// for the requests that do not match instead.
 func newRateLimitActionWithMatchers[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) descriptorEntryFunc {

@@ -79,9 +79,9 @@ const (
 )
 
 // RateLimits returns the rate limits for requests on the route r, as two lists:
-// the route's own limits and those of its virtual host. The argument o is the
-// filter's vh_rate_limits option, which helps decide whether the virtual host's
-// limits apply. Both lists are nil if r is nil or does not forward requests.
+// the route's own limits and those of its virtual host. o is the filter's
+// vh_rate_limits option, which helps decide whether the virtual host's limits
+// apply. Both lists are nil if r is nil or does not forward requests.
 func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	if r == nil || r.Forward == nil {
 		return nil, nil

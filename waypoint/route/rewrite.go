@@ -16,8 +16,8 @@ import (
 // order, it adds and removes headers, rewrites the host, and rewrites the path.
 // A value such as %REQ(:PATH)% therefore sees the original path.
 //
-// The second argument is the cluster that [Forward.PickCluster] has selected,
-// or nil. %OPERATOR% values are read from the telemetry record rec, whose
+// choice is the cluster that [Forward.PickCluster] has selected, or nil.
+// %OPERATOR% values are read from the telemetry record rec, whose
 // RequestHeaders should be h. Call ApplyRequest once per request, not once per
 // attempt.
 func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {

@@ -106,10 +106,9 @@ func (c *tunneledConn) resolveActiveConfig() *tunnelConfigSnapshot {
 }
 
 // decideDrainOrCloseLocked decides whether an open tunnel must be drained or
-// closed after a configuration push. The argument v holds the tunnel's filter
-// chains in the new configuration, and receives the decision. The decision is
-// based on how those chains differ from the filters that originally allowed the
-// tunnel.
+// closed after a configuration push. v holds the tunnel's filter chains in the
+// new configuration, and receives the decision. The decision is based on how
+// those chains differ from the filters that originally allowed the tunnel.
 func (c *tunneledConn) decideDrainOrCloseLocked(v *tunnelConfigSnapshot) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
 		v.decisionForActiveRequests, v.shouldRejectNewRequests = recheck.Decision{Action: recheck.Drain}, true
@@ -193,9 +192,9 @@ func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigSnapshot {
 // connection, and reports whether they allow it. The filters run on a copy of
 // conn, and that copy is returned.
 //
-// The argument passed lists the filters that the connection has already passed.
-// If chain has the same non-RBAC filters as that list, no filter runs, and the
-// result is conn itself and true.
+// passed lists the filters that the connection has already passed. If chain has
+// the same non-RBAC filters as that list, no filter runs, and the result is
+// conn itself and true.
 func reauthorizeWithNetworkFilters(
 	conn *filter.Conn, passed *recheck.AccessControlFilterList, chain *compiled.Chain,
 ) (_ *filter.Conn, allowed bool) {

@@ -228,10 +228,10 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 }
 
 // RuleForUnknownField returns how to handle an xDS field that is not in
-// fields.txt, the table of supported fields. The argument message is the
-// protobuf type that contains the field, and path is the field's full name. If
-// that type is security sensitive, the rule is to fail closed. Otherwise the
-// rule is to ignore the field and report it.
+// fields.txt, the table of supported fields. message is the protobuf type that
+// contains the field, and path is the field's full name. If that type is
+// security sensitive, the rule is to fail closed. Otherwise the rule is to
+// ignore the field and report it.
 func (t *FieldSupportTable) RuleForUnknownField(message protoreflect.FullName, path string) *FieldSupportRule {
 	for _, p := range t.failClosedMessageNamePrefixes {
 		if strings.HasPrefix(string(message), p) {

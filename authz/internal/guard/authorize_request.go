@@ -51,10 +51,10 @@ func (v *Decision) LogMessage() string {
 const maxClausesToExplainDenial = 1000
 
 // AuthorizeRequest authorizes one client request against the policies in chain.
-// The argument requests holds every way in which a server might read that
-// request, for example with a differently decoded path. The policies must allow
-// all of them. AuthorizeRequest also denies the request if chain has no
-// policies or if a CUSTOM policy matches.
+// requests holds every way in which a server might read that request, for
+// example with a differently decoded path. The policies must allow all of them.
+// AuthorizeRequest also denies the request if chain has no policies or if a
+// CUSTOM policy matches.
 func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 	if !hasPolicies(chain) {
 		return Decision{Reason: "no policies are loaded for this server, so all requests are denied"}
@@ -188,8 +188,8 @@ func JWTClaimsToMetadata(claims map[string]any) (authz.Metadata, error) {
 var ErrInvalidForwardedFor = errors.New("x-forwarded-for contains a value that is not an IP address")
 
 // ClientAddress returns the IP address of the original client of a request that
-// may have passed through proxies. The argument peer is the remote address of
-// the connection, and forwardedFor holds the values of x-forwarded-for.
+// may have passed through proxies. peer is the remote address of the
+// connection, and forwardedFor holds the values of x-forwarded-for.
 // ClientAddress starts at peer and then reads the header from the end. It
 // returns the first address for which isTrustedProxy is false, so it uses only
 // entries that trusted proxies wrote.

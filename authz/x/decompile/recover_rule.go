@@ -166,9 +166,9 @@ func parsePrincipal(p *rbacv3.Principal) (decompiledCondition, bool, error) {
 // address to a source.ip condition. The matcher holds all of the condition's IP
 // ranges.
 //
-// The argument not is true if m is wrapped in a "not" rule. For actions other
-// than ALLOW, istiod adds such a wrapper and also sets invert_match on m. The
-// two negations cancel out.
+// Set not if m is wrapped in a "not" rule. For actions other than ALLOW, istiod
+// adds such a wrapper and also sets invert_match on m. The two negations cancel
+// out.
 func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (decompiledCondition, error) {
 	var matcherValues []policyValuesByAttribute
 	for _, r := range m.GetRanges() {

@@ -73,21 +73,20 @@ type policyFieldWithNotForm struct {
 	testedAttribute   AttributeKind
 }
 
-// ExtractSourceConstraints returns the constraints of the rule source s. The
-// argument fieldPath is the path of s in the policy.
+// ExtractSourceConstraints returns the constraints of the rule source s.
+// fieldPath is the path of s in the policy.
 func ExtractSourceConstraints(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
 
 // ExtractOperationConstraints returns the constraints of the rule operation o.
-// The argument fieldPath is the path of o in the policy.
+// fieldPath is the path of o in the policy.
 func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation) []AttributeConstraint {
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }
 
 // ConstraintsOfWhenConditions returns one constraint for each of a rule's
-// "when" conditions. The argument fieldPath is the path of the rule in the
-// policy.
+// "when" conditions. fieldPath is the path of the rule in the policy.
 func ConstraintsOfWhenConditions(fieldPath string, when []*securityv1beta1.Condition) []AttributeConstraint {
 	var out []AttributeConstraint
 	for i, c := range when {

@@ -279,8 +279,8 @@ func (l *linter) targetRefMayBeDefinedElsewhere(o istio.Object, existing []strin
 }
 
 // describeMissingTarget returns the lint message and hint for a targetRef to an
-// object o that is not in the manifests. The argument existing lists the
-// objects of the same kind as "namespace/name".
+// object o that is not in the manifests. existing lists the objects of the same
+// kind as "namespace/name".
 //
 // The reference is reported only if it looks like a typo, which means that one
 // of those objects has the same namespace or the same name as o. Otherwise o is
@@ -314,8 +314,8 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 
 // policyOrTargetOmitsNamespace reports whether a policy or its target o omits
 // metadata.namespace. If so, the two may be in the same namespace once applied,
-// because kubectl then supplies the namespace. The arguments kind and policy
-// are the policy's kind and name.
+// because kubectl then supplies the namespace. kind and policy are the policy's
+// kind and name.
 func (l *linter) policyOrTargetOmitsNamespace(kind, policy string, o istio.Object) bool {
 	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
 }

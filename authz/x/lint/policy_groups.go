@@ -24,8 +24,8 @@ type policyGroupingKey struct {
 // that cover only some of those proxies; use targetsAreSubsetOf to remove them.
 //
 // The search is limited to one kind of policy, such as enforced DENY policies.
-// The argument actionKey selects the action, dry-run flag and provider, and
-// must be a result of buildKeyForGroupingByAction.
+// actionKey selects the action, dry-run flag and provider, and must be a result
+// of buildKeyForGroupingByAction.
 func (l *linter) findPoliciesWithSameOrWiderScope(p *lintedPolicy, actionKey string) []*sameScopePolicyGroup {
 	if len(p.targetsItAlwaysAppliesTo) == 0 {
 		return nil

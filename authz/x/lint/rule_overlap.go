@@ -45,8 +45,7 @@ func (pr policyRuleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 
 // ruleImpliesConstraint reports whether every request that matches rule b also
 // satisfies the field t of another rule. For example, a rule with paths:
-// ["/api/v1"] implies the field paths: ["/api/*"]. The argument a is the rule
-// that contains t.
+// ["/api/v1"] implies the field paths: ["/api/*"]. Rule a contains t.
 func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	if len(t.Values) > 0 && !pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
 		return len(o.Values) > 0 &&
@@ -83,8 +82,7 @@ func (pr policyRuleComparer) ruleHasMatchingConstraint(
 // include everything that the value v matches. For example, paths: ["/api/*"]
 // includes "/api/v1".
 //
-// The other arguments provide context: a is the rule that contains t, o is the
-// field that contains v, and b is the rule that contains o.
+// Rule a contains t, field o contains v, and rule b contains o.
 func (pr policyRuleComparer) fieldPatternsCoverValue(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, v string,
 ) bool {
@@ -131,8 +129,7 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 // has no effect on another rule's value v. For example, notPaths: ["/admin"]
 // excludes no request that matches paths: ["/api"].
 //
-// The other arguments provide context: n is in field t of rule a, and v is in
-// field o of rule b.
+// The value n is in field t of rule a, and v is in field o of rule b.
 func (pr policyRuleComparer) valueIsDisjointFromExclusion(
 	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
@@ -146,8 +143,7 @@ func (pr policyRuleComparer) valueIsDisjointFromExclusion(
 
 // countMatchingRequests returns how many of the requests satisfy the single
 // policy field t, such as a list of paths. It returns -1 if the field cannot be
-// compiled. The argument a is the rule that contains t, and supplies the
-// policy's namespace.
+// compiled. Rule a contains t, and supplies the policy's namespace.
 func (pr policyRuleComparer) countMatchingRequests(
 	t dnf.AttributeConstraint, a *dnf.ExpandedRule, requests []*authz.Request,
 ) int {
@@ -192,8 +188,8 @@ func canonicalFieldName(t *dnf.AttributeConstraint) string {
 
 // canCompareFieldsAsStrings reports whether the values of the policy fields t
 // and o can be compared as strings. For example, two paths fields can be
-// compared, but principals and namespaces cannot. The arguments a and b are the
-// rules that contain t and o.
+// compared, but principals and namespaces cannot. Rule a contains t, and rule b
+// contains o.
 func canCompareFieldsAsStrings(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
@@ -301,8 +297,8 @@ func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeCon
 // valueSubsumes reports whether the policy value x matches every request that
 // the value y matches. For example, "/api/*" subsumes "/api/v1".
 //
-// The arguments t and o are the fields that contain x and y. The fields must
-// use the same value format, as checked by canCompareFieldsAsStrings.
+// t and o are the fields that contain x and y. The fields must use the same
+// value format, as checked by canCompareFieldsAsStrings.
 func (pr policyRuleComparer) valueSubsumes(
 	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
 ) bool {
@@ -316,8 +312,8 @@ func (pr policyRuleComparer) valueSubsumes(
 // valuesDisjoint reports whether no request can match both of the policy values
 // x and y. For example, "/api/*" and "/admin" are disjoint.
 //
-// The arguments t and o are the fields that contain x and y. The fields must
-// use the same value format, as checked by canCompareFieldsAsStrings.
+// t and o are the fields that contain x and y. The fields must use the same
+// value format, as checked by canCompareFieldsAsStrings.
 func (pr policyRuleComparer) valuesDisjoint(
 	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
 ) bool {

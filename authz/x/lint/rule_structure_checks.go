@@ -142,9 +142,9 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 }
 
 // describeRuleLackingFromOrTo returns a phrase for a lint message about a rule
-// of p that lacks some of the sections "from", "to" and "when". The argument
-// parts names the sections that the rule does have. An example result is `has
-// only "from", so it allows every request from these clients`.
+// of p that lacks some of the sections "from", "to" and "when". parts names the
+// sections that the rule does have. An example result is `has only "from", so
+// it allows every request from these clients`.
 func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
@@ -290,8 +290,8 @@ func negativeFieldName(t *dnf.AttributeConstraint) string {
 // principal "cluster.local/ns/shop/sa/web". The value v must not contain a
 // wildcard.
 //
-// The arguments t and o are the policy fields that contain v and n, and a is
-// the rule that contains both fields.
+// t and o are the policy fields that contain v and n, and a is the rule that
+// contains both fields.
 func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule, n, v string) bool {
 	r := pr.buildRequestsMatchingValue(t, v)
 	if r == nil {

@@ -70,9 +70,9 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
 // request that one rule matches. It returns true if that rule is redundant. Of
 // two equivalent rules, only the later one is reported.
 //
-// The rule is rules[rule] of l.policies[index]. The argument ownAlternatives
-// lists its combinations of one "from" and one "to" entry. Each combination
-// must be fully covered by a single other rule.
+// The rule is rules[rule] of l.policies[index]. ownAlternatives lists its
+// combinations of one "from" and one "to" entry. Each combination must be fully
+// covered by a single other rule.
 func (l *linter) checkShadowedRule(
 	pr policyRuleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
@@ -138,8 +138,8 @@ func (l *linter) policiesAreDeployedSeparately(p, o *lintedPolicy) bool {
 
 // checkAllowRuleShadowedByDeny adds a lint finding if an ALLOW rule has no
 // effect because DENY rules match all of its requests. It returns true in that
-// case. The argument rule is the rule's index in p, and ownAlternatives lists
-// the rule's combinations of one "from" and one "to" entry.
+// case. rule is the rule's index in p, and ownAlternatives lists the rule's
+// combinations of one "from" and one "to" entry.
 func (l *linter) checkAllowRuleShadowedByDeny(
 	pr policyRuleComparer, p *lintedPolicy, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
@@ -202,8 +202,8 @@ type ruleRedundancyTester struct {
 // input order. They belong to policies that apply to every proxy that p applies
 // to.
 //
-// The argument kind selects the policies to search, such as enforced DENY
-// policies. It must be a result of buildKeyForGroupingByAction.
+// kind selects the policies to search, such as enforced DENY policies. It must
+// be a result of buildKeyForGroupingByAction.
 func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
 	var out []possiblyShadowingRule
 	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, kind) {
@@ -232,9 +232,9 @@ type ruleMatcher struct {
 
 // warnIfSamplesShowRuleRedundant adds a lint finding if a rule of p appears to
 // be redundant when tested with generated requests. That is the case if every
-// request that matches the rule also matches some other rule. The argument rule
-// is the rule's index in p. Other rules do not count if isRedundant returns
-// true for them.
+// request that matches the rule also matches some other rule. rule is the
+// rule's index in p. Other rules do not count if isRedundant returns true for
+// them.
 func (l *linter) warnIfSamplesShowRuleRedundant(
 	pr policyRuleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {

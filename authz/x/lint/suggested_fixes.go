@@ -67,8 +67,8 @@ const maxSuggestedFixesToVerify = 2000
 // The fix replaces the value at the path field in the policy p, such as
 // spec.rules[0].to[0].operation.paths[1], with values.
 //
-// The argument reported specifies whether the caller actually added a finding.
-// If it is false, proposeEdit does nothing.
+// reported specifies whether the caller actually added a finding. If it is
+// false, proposeEdit does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
 	if reported && !l.isVerifyingSuggestedFix {
 		l.proposedEdits = append(l.proposedEdits,

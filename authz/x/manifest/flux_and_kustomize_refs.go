@@ -79,9 +79,9 @@ func (w *inputFileWalker) followApplications(root, file, dir string, text []byte
 }
 
 // followFluxKustomizations adds to the input the directories that Flux
-// Kustomization objects apply. The argument text holds the contents of the
-// named file, which is in the directory dir. The argument root is the path
-// passed to Load under which the file was found.
+// Kustomization objects apply. text holds the contents of the named file, which
+// is in the directory dir. root is the path passed to Load under which the file
+// was found.
 func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text []byte) {
 	if !bytes.Contains(text, []byte(fluxAPIGroupPrefix)) {
 		return
@@ -187,8 +187,8 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 // replacement that modifies a policy to Set.SkippedInputs, and returns true if
 // there was any.
 //
-// The argument k is the parsed kustomization, and dir is its directory. For a
-// Flux Kustomization resource, dir is empty.
+// k is the parsed kustomization, and dir is its directory. For a Flux
+// Kustomization resource, dir is empty.
 func (w *inputFileWalker) recordSkippedPatches(
 	file, dir, buildDir, namespace string, k *documentNode,
 ) (found bool) {

@@ -103,8 +103,8 @@ func (r *manifestReader) objectOriginOf(o *kubeObject) objectSourceFileInfo {
 	return objectSourceFileInfo{o.location, r.currentObjectSpan, r.fieldLineFinder, r.findKustomizeSourceOfObject(o)}
 }
 
-// readObject reads the Kubernetes object n. The parameters kind and version are
-// the defaults for an item of a typed list that omits them.
+// readObject reads the Kubernetes object n. kind and version are the defaults
+// for an item of a typed list that omits them.
 func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, version string) {
 	n = withNamespace(n, r.placement.override)
 	if n.memberValue("metadata").stringField("namespace") == "" && n.stringField("kind") != "Namespace" {

@@ -110,8 +110,8 @@ func (s *Set) DisablesMTLS() bool {
 }
 
 // possibleMTLSModes returns the mutual TLS modes that may be in effect on the
-// given port under the PeerAuthentication p. The argument inherited holds the
-// modes from the enclosing namespace-wide or mesh-wide setting.
+// given port under the PeerAuthentication p. inherited holds the modes from the
+// enclosing namespace-wide or mesh-wide setting.
 func (p *peerAuthentication) possibleMTLSModes(port uint16, inherited []MTLSSetting) []MTLSSetting {
 	resolve := func(mode string, inherited []MTLSSetting) []MTLSSetting {
 		switch mode {

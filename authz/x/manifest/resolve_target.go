@@ -239,8 +239,8 @@ func ParseObjectInNamespace(name, namespace string) (istio.Object, error) {
 
 // formatTargetNameSuggestion returns a suggestion to append to the error
 // message for an invalid target name. For example, "shop/cart" and "cart.shop"
-// both yield ", such as Service/shop/cart". The argument name is interpreted as
-// a Service's namespace and name, its host name, or its bare name.
+// both yield ", such as Service/shop/cart". name is interpreted as a Service's
+// namespace and name, its host name, or its bare name.
 func formatTargetNameSuggestion(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {

@@ -89,9 +89,9 @@ func (k *SkippedManifest) CannotPatchLoadedPolicies() bool {
 }
 
 // SkippedManifestMayAffectTarget reports whether k, a manifest that could not
-// be evaluated, could change an authorization decision for the given target.
-// The optional argument waypoint names a waypoint to consider in addition to
-// the one that the target's labels select.
+// be evaluated, could change an authorization decision for the given target. If
+// given, waypoint names a waypoint to consider in addition to the one that the
+// target's labels select.
 func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Object, waypoint ...istio.Object) bool {
 	if k.ImpactOnAuthorization < ImpactUnknown {
 		return slices.ContainsFunc(k.possiblyDefinedObjects, func(o istio.Object) bool {

@@ -37,9 +37,8 @@ type ignoredInputField struct{}
 type documentNodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 
 // decode decodes the parsed YAML or JSON value n into the Go value that dest
-// points to, matching fields by their json tags. The argument path is the field
-// path of n, for error messages. A field that the Go type does not have is an
-// error.
+// points to, matching fields by their json tags. path is the field path of n,
+// for error messages. A field that the Go type does not have is an error.
 func (p *objectDecoder) decode(path string, n *documentNode, dest any) {
 	p.decodeValue(path, n, reflect.ValueOf(dest).Elem())
 }

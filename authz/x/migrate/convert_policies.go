@@ -44,8 +44,7 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 
 // warnIfPolicyEnforcementChanges adds a warning to the migration plan wherever
 // the sidecar policy s will be enforced differently after the move to a
-// waypoint. The argument covered lists the Services for which the waypoint will
-// enforce s.
+// waypoint. covered lists the Services for which the waypoint will enforce s.
 func (p *migrationPlanner) warnIfPolicyEnforcementChanges(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
 		return svc.computeSelectorCoverage(s.selector) != selectsNoPods

@@ -253,7 +253,7 @@ const maxSamplesPerChange = 50
 
 // markEditIfItAffectsDecisions sets e.AffectsAuthzDecisions if the policy edit
 // e is responsible for any changed authorization decision in the report. The
-// arguments was and is evaluate the old and the new policies.
+// evaluators was and is hold the old and the new policies.
 //
 // The edit is tested in two ways: it is applied alone to the old policies, and
 // reverted alone in the new policies. It is responsible if either test changes

@@ -184,9 +184,9 @@ func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 }
 
 // cloneWithPolicyReplaced returns a copy of the evaluator j that uses another
-// version of one policy. The edit e names the policy, and the argument other
-// holds the manifests with the version to use. If those manifests do not
-// contain the policy, the copy evaluates requests without it.
+// version of one policy. The edit e names the policy, and other holds the
+// manifests with the version to use. If those manifests do not contain the
+// policy, the copy evaluates requests without it.
 func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(e *PolicyEdit, other *manifest.Set) *policyRevisionEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,

@@ -101,9 +101,8 @@ func (p *testTableParser) parseHeaders(n *yaml.Node, at string) []query.Header {
 	return out
 }
 
-// mergeHeaders appends the headers in the second argument to those in the
-// first. A header in the second argument replaces the headers of the same name
-// in the first.
+// mergeHeaders appends the headers in more to those in old. A header in more
+// replaces the headers of the same name in old.
 func mergeHeaders(old, more []query.Header) []query.Header {
 	out := slices.DeleteFunc(slices.Clone(old), func(h query.Header) bool {
 		return slices.ContainsFunc(more, func(m query.Header) bool { return strings.EqualFold(h.Name, m.Name) })

@@ -96,7 +96,7 @@ func actionOrder(action string) int {
 // recordHit updates the test coverage of one part of a policy rule. It marks
 // the part as covered if the test request r matches it and r was not denied
 // before the rule was evaluated. For example, a request that a DENY policy
-// denies covers no ALLOW rule. The argument v is the proxy's decision for r.
+// denies covers no ALLOW rule. v is the proxy's decision for r.
 func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
 	if *a.ruleCoveredFlag || !a.compiledRule.Match(r) {
 		return
@@ -117,8 +117,8 @@ func actionOfDecidingPolicy(v *authz.Verdict) string {
 // newRecorderForEachRuleBranch prepares to measure test coverage at the proxy
 // t. For each combination of a rule's "from" and "to" entries, it returns a
 // compiled matcher that marks the combination as covered when a request
-// matches. The argument indexes selects policies from c.policies. Policies that
-// do not apply to t are skipped.
+// matches. indexes selects policies from c.policies. Policies that do not apply
+// to t are skipped.
 func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
 	var out []ruleCoverageRecorder
 	for _, i := range indexes {

@@ -187,9 +187,9 @@ func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
 }
 
 // guessPodLabelsFromSelectors lists guesses for a destination pod whose labels
-// are only partly known. The argument base is the pod with its known labels,
-// and is the first result. For each policy whose selector could match that pod,
-// the result also has a copy of the pod with the selector's labels added.
+// are only partly known. base is the pod with its known labels, and is the
+// first result. For each policy whose selector could match that pod, the result
+// also has a copy of the pod with the selector's labels added.
 //
 // A selector is skipped if the callback canHaveLabels returns false for its
 // labels.

@@ -241,9 +241,9 @@ func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
 // policies without targetRefs, which apply to pods by label or by namespace.
 //
 // Normally the destinations are the Services of those pods. If there are no
-// such Services, or if the argument all is true, the result also has two other
-// kinds of destination. These are workloads without a Service, and dummy
-// workloads that are built from a policy's matchLabels.
+// such Services, or if all is set, the result also has two other kinds of
+// destination. These are workloads without a Service, and dummy workloads that
+// are built from a policy's matchLabels.
 func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationMatchedBySelector {
 	var out []destinationMatchedBySelector
 	known := map[istio.Object]bool{}

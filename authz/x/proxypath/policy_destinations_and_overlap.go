@@ -16,7 +16,7 @@ const wildcardResourceName = "*"
 // scope of policies: a second policy that applies to all returned proxies
 // applies wherever the first one does.
 //
-// The arguments namespace and spec describe an AuthorizationPolicy or a
+// namespace and spec describe an AuthorizationPolicy or a
 // RequestAuthentication. If it has targetRefs, the result has each referenced
 // object, together with that object's waypoint. Otherwise the result is one pod
 // with exactly the labels in the selector.

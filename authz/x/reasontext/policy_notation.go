@@ -74,9 +74,8 @@ const spiffePrefix = "spiffe://"
 // FormatExpectedValue rewrites the description of a matcher in the syntax of an
 // AuthorizationPolicy. For example, `prefix "/api"` becomes `"/api*"`.
 //
-// The argument text is the description. It may combine several patterns with
-// "or", "and" and "not". The argument name is the request attribute that the
-// matcher tests.
+// text is the description. It may combine several patterns with "or", "and" and
+// "not". name is the request attribute that the matcher tests.
 func FormatExpectedValue(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
@@ -146,8 +145,8 @@ func formatPathTemplate(text string) string {
 // formatIdentityPattern converts a matcher on the client's SPIFFE ID to a
 // readable description, such as `trust domain "example.org"`. It reverses
 // istiod's translation of the policy fields principals, namespaces,
-// serviceAccounts and trustDomains. The argument kind is the type of matcher,
-// such as "prefix" or "regex", and value is its pattern.
+// serviceAccounts and trustDomains. kind is the type of matcher, such as
+// "prefix" or "regex", and value is its pattern.
 func formatIdentityPattern(kind, value string) string {
 	unescape := func(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, ".*", "*"), `\`, "") }
 	if kind != "regex" {

@@ -27,8 +27,8 @@ type csvParser struct {
 // locales.
 var csvSeparators = []rune{',', ';', '\t'}
 
-// detectCSV returns a parser if a log file is CSV, and nil otherwise. The
-// argument start holds the first bytes of the file.
+// detectCSV returns a parser if a log file is CSV, and nil otherwise. start
+// holds the first bytes of the file.
 func (r *LogReader) detectCSV(start []byte) *csvParser {
 	if end := bytes.LastIndexByte(start, '\n'); end > 0 && len(start) >= formatDetectionBytes/2 {
 		start = start[:end+1]

@@ -8,7 +8,7 @@ import (
 )
 
 // isJSONDocument reports whether a log file is a single JSON document rather
-// than JSON Lines. The argument start holds the first bytes of the file.
+// than JSON Lines. start holds the first bytes of the file.
 //
 // Two layouts are recognized. In indented JSON, as written by jq and editors,
 // the first line ends with "{" or "[". In compact JSON, as returned by log

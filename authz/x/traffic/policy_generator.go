@@ -514,10 +514,9 @@ func groupExactPathsByWildcardPath(all map[observedRequestKey]int) map[string][]
 // of a policy rule. Paths that were requested with the same methods share one
 // operation.
 //
-// The argument literal maps each wildcard path to the exact paths that it
-// overlaps, such as /users/{*} to /users/admin. Such an exact path is added to
-// the operation's notPaths, unless this client also requested it with the
-// operation's methods.
+// literal maps each wildcard path to the exact paths that it overlaps, such as
+// /users/{*} to /users/admin. Such an exact path is added to the operation's
+// notPaths, unless this client also requested it with the operation's methods.
 func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []PolicyRuleOperation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []PolicyRuleOperation

@@ -101,8 +101,8 @@ func formatPorts(ports []uint16) (names []string) {
 
 // policiesFor generates the AuthorizationPolicies that allow the logged traffic
 // to the Service o. There may be one policy for the Service's waypoint and one
-// for its pods. The argument all holds the count of each distinct logged
-// request, grouped by destination.
+// for its pods. all holds the count of each distinct logged request, grouped by
+// destination.
 func (s *PolicyGenerator) policiesFor(
 	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
 ) (out []GeneratedPolicy) {

@@ -16,8 +16,8 @@ import (
 )
 
 // WriteYAML writes the generated policies as manifests for kubectl, with
-// comments that show the traffic behind each rule. The argument skipped holds
-// the number of skipped requests per reason.
+// comments that show the traffic behind each rule. skipped holds the number of
+// skipped requests per reason.
 func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) error {
 	var b strings.Builder
 	b.WriteString("# These policies allow only the observed traffic. Other ALLOW policies add to them. Review them " +

@@ -17,8 +17,8 @@ var multiWordLogOperatorRegexp = regexp.MustCompile(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
 // fieldValueRegexp returns a regular expression that matches one field of an
-// access log line. The arguments are the field's meaning and the name of the
-// Envoy command operator that writes it.
+// access log line. field is its meaning, and name is the Envoy command operator
+// that writes it.
 func fieldValueRegexp(field logField, name string) string {
 	switch field {
 	case fieldMethod:

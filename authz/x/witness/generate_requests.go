@@ -113,8 +113,8 @@ func (s *requestGenerator) findValuesMatchingAllRules(
 }
 
 // buildSeedRequestsForRule returns a few test requests that match the policy
-// rule p. The generator later creates variations of them. The argument base is
-// a request that is already known to match p, and is always the last result.
+// rule p. The generator later creates variations of them. base is a request
+// that is already known to match p, and is always the last result.
 //
 // The other results are requests whose decision depends on p, if any can be
 // found. If p is an ALLOW rule, one request matches no other rule, and one

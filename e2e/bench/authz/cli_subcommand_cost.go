@@ -74,8 +74,8 @@ type CommandResourceUsage struct {
 
 // MeasureSubcommands generates a directory with n policies and measures each of
 // [CLISubcommandsToBenchmark] on it, using the waypoint binary at binaryPath.
-// The argument rounds is the number of runs per subcommand. It returns the time
-// and memory of each run, keyed by subcommand name.
+// rounds is the number of runs per subcommand. It returns the time and memory
+// of each run, keyed by subcommand name.
 func MeasureSubcommands(
 	ctx context.Context, binaryPath string, n, rounds int,
 ) (runs map[string][]CommandResourceUsage, err error) {

@@ -46,8 +46,8 @@ var (
 // first line of the HTTP/2 preface.
 func isHTTP2(head []byte) bool { return string(head) == h2lite.Preface[:len("PRI * HTTP/2.0")] }
 
-// serveHTTP2 serves an HTTP/2 connection inside the tunnel st. The argument
-// read holds the bytes that have already been read from st.
+// serveHTTP2 serves an HTTP/2 connection inside the tunnel st. read holds the
+// bytes that have already been read from st.
 func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 	c := &http2Conn{server: s, incompleteGRPCStreams: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)

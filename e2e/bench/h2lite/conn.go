@@ -81,8 +81,8 @@ func NewClient(rw io.ReadWriter) *Conn {
 	return c
 }
 
-// NewServer returns the server side of a connection over rw. The argument read
-// holds any bytes that have already been read from rw, and may be nil.
+// NewServer returns the server side of a connection over rw. read holds any
+// bytes that have already been read from rw, and may be nil.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
 	c.remainingClientPreface = Preface

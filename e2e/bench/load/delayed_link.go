@@ -28,8 +28,7 @@ type DelayedLink struct {
 }
 
 // NewDelayedLink returns a DelayedLink that listens on addr and relays
-// connections to a server until it is closed. The argument to is the server's
-// address.
+// connections to a server until it is closed. The server is at the address to.
 func NewDelayedLink(addr, to string, delay time.Duration, rate float64) (*DelayedLink, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {

@@ -118,10 +118,9 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 // the request's address is unknown. In Envoy, the result is always false.
 //
 // With DeviationUnknownAddress enabled, the function models package authz,
-// which fails closed. The argument certain is true if the condition must be
-// true for every possible address, as in an ALLOW rule; the result is then
-// false. If one possible address is enough, as in a DENY rule, the result is
-// true.
+// which fails closed. certain is true if the condition must be true for every
+// possible address, as in an ALLOW rule; the result is then false. If one
+// possible address is enough, as in a DENY rule, the result is true.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
 	return w.enabledDeviations&DeviationUnknownAddress != 0 && !certain
 }

@@ -105,8 +105,8 @@ type FilterOutcome struct {
 }
 
 // ClearFieldsNotObservableInEnvoy clears the fields of a that cannot be
-// observed in a real Envoy, so that a can be compared with Envoy's outcome. The
-// argument lastFilterIndex is the index of the last RBAC filter that ran.
+// observed in a real Envoy, so that a can be compared with Envoy's outcome.
+// lastFilterIndex is the index of the last RBAC filter that ran.
 //
 // For network filters, it clears the results of the enforced rules, because
 // Envoy does not record them. For a denied HTTP request, it clears all results

@@ -57,9 +57,8 @@ func headerOption(name, value string) jsonObject {
 // pair.EnvoyListeners. One listens on a Unix socket, and the others use
 // ephemeral ports on all IPv4 and IPv6 addresses.
 //
-// The argument routes is the path of the route file, from which Envoy loads the
-// policies under test. The directory dir holds the certificates and the Unix
-// socket.
+// routes is the path of the route file, from which Envoy loads the policies
+// under test. The directory dir holds the certificates and the Unix socket.
 func httpBootstrap(routes, dir string) ([]byte, error) {
 	var listeners jsonList
 	for i := range pair.EnvoyListeners {

@@ -21,9 +21,8 @@ import (
 // policy sets into Envoy. Each set gets one route, which a test request selects
 // by the set's index.
 //
-// The argument generation is the file's version number. It is used in the name
-// of one extra route, which callers probe to detect that Envoy has loaded this
-// version.
+// generation is the file's version number. It is used in the name of one extra
+// route, which callers probe to detect that Envoy has loaded this version.
 func marshalRoutes(sets []*pair.FilterChainPolicies, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {

@@ -78,8 +78,8 @@ func (r *TestOutputParser) OutcomesByTestName() map[string]string {
 }
 
 // WriteOutcomes writes the outcome of each Istio test to a YAML file in dir,
-// which [ReadOutcomes] can read. The argument proxy is the name of the proxy
-// that was tested.
+// which [ReadOutcomes] can read. proxy is the name of the proxy that was
+// tested.
 func WriteOutcomes(dir, proxy string, outcomes map[string]string) error {
 	text, err := yaml.Marshal(outcomes)
 	if err != nil {

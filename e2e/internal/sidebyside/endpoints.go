@@ -10,8 +10,8 @@ import (
 )
 
 // EDSCluster returns a cluster whose endpoints [ProxyUnderTest.SetEndpoints]
-// can replace. Call it from [Options.EditResources]. The argument localities
-// holds the initial LocalityLbEndpoints.
+// can replace. Call it from [Options.EditResources]. localities holds the
+// initial LocalityLbEndpoints.
 func (s *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.

@@ -84,8 +84,8 @@ func (r *XDSResources) ForEachJSONObject(f func(o map[string]any)) {
 	walkJSONObjects(r.Clusters, f)
 }
 
-// InsertHTTPFilter inserts an HTTP filter into the service's filter chain. The
-// argument before names the existing filter that the new one precedes.
+// InsertHTTPFilter inserts an HTTP filter into the service's filter chain.
+// before names the existing filter that the new one precedes.
 func (r *XDSResources) InsertHTTPFilter(before string, filter map[string]any) {
 	r.ForEachJSONObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
@@ -149,9 +149,9 @@ func (r *XDSResources) AdaptToPlainEnvoy() {
 }
 
 // removeIstioExtensions removes from the xDS resources r the extensions that
-// exist only in Istio's build of Envoy. The argument secrets is the config
-// source for SDS secrets. If it is nil, the secrets are static and are
-// referenced only by name.
+// exist only in Istio's build of Envoy. secrets is the config source for SDS
+// secrets. If it is nil, the secrets are static and are referenced only by
+// name.
 func removeIstioExtensions(r *XDSResources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
 		walkJSONObjects(root, func(o jsonObject) {

@@ -209,8 +209,8 @@ func (m *ServiceXDSGenerator) Workload(i int) Workload {
 }
 
 // StartControlPlane starts an xDS control plane that serves the resources of
-// all services and the workloads of their pods. The argument others lists
-// additional workloads to serve.
+// all services and the workloads of their pods. others lists additional
+// workloads to serve.
 func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := m.waypointConfig.ServiceCount
 	if n > MaxServices {
@@ -254,10 +254,10 @@ func (m *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) (
 }
 
 // EnvoyADSBootstrap returns a bootstrap configuration that makes Envoy fetch
-// its listeners, clusters and endpoints over ADS. The argument control is the
-// control plane's address, and id is Envoy's workload identity. The bootstrap
-// is for an upstream Envoy, so the control plane's resources must not use
-// Istio's extensions.
+// its listeners, clusters and endpoints over ADS. control is the control
+// plane's address, and id is Envoy's workload identity. The bootstrap is for an
+// upstream Envoy, so the control plane's resources must not use Istio's
+// extensions.
 func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	at, err := netip.ParseAddrPort(control)
 	if err != nil {

@@ -117,9 +117,9 @@ func conditionAttributes(key string) []string {
 // request attribute. It returns their paths, such as to[0].operation.methods
 // for the method.
 //
-// The argument expectedValue is the text that describes the condition's
-// expected values. If it mentions a value from some of those fields, only those
-// fields are returned.
+// expectedValue is the text that describes the condition's expected values. If
+// it mentions a value from some of those fields, only those fields are
+// returned.
 func fieldPathsForAttribute(r *securityv1beta1.Rule, attribute, expectedValue string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {

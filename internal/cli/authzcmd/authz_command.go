@@ -78,10 +78,10 @@ func completeSharedFlags(c *cobra.Command) {
 
 // reduceGCFrequency makes the garbage collector run less often than Go's
 // default. Most allocations of a command stay live until it exits, and scanning
-// them repeatedly took a third of the run time for a large directory. The
-// argument limit is a heap size in bytes, chosen to fit a small CI runner.
-// Garbage collection becomes more frequent near that size. If GOGC or
-// GOMEMLIMIT is set in the environment, reduceGCFrequency does nothing.
+// them repeatedly took a third of the run time for a large directory. limit is
+// a heap size in bytes, chosen to fit a small CI runner. Garbage collection
+// becomes more frequent near that size. If GOGC or GOMEMLIMIT is set in the
+// environment, reduceGCFrequency does nothing.
 func reduceGCFrequency(limit int64) {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetGCPercent(400)

@@ -232,9 +232,9 @@ func actionName(a authz.Action) string {
 }
 
 // newPolicyRef describes the AuthorizationPolicy rule behind an Envoy RBAC
-// policy, including its location in the manifests if known. The argument name
-// is the RBAC policy's name, and source is the namespace, name and rule index
-// parsed from it. If source is zero, the result holds only name and action.
+// policy, including its location in the manifests if known. name is the RBAC
+// policy's name, and source is the namespace, name and rule index parsed from
+// it. If source is zero, the result holds only name and action.
 func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
@@ -272,8 +272,8 @@ func (p *ruleResult) isForPolicyWithoutRules() bool {
 
 // convertMatchReasons converts the explanations in list from Envoy RBAC terms
 // to AuthorizationPolicy terms, for display. Each result also names the policy
-// fields that define its condition, such as to[0].operation.methods. The
-// argument source identifies the policy rule.
+// fields that define its condition, such as to[0].operation.methods. source
+// identifies the policy rule.
 func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []ruleConditionExplanation {
 	var out []ruleConditionExplanation
 	for _, r := range list {

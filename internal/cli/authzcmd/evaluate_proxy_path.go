@@ -158,9 +158,8 @@ func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destinat
 // newProxyDecision prepares to evaluate the request at the proxy p. It compiles
 // the proxy's policies and returns a proxyDecision without a result.
 //
-// Pass true as the last argument for the first proxy only. That call compiles
-// every policy in the manifests, not just those for p, so that all invalid
-// policies are reported.
+// Set first for the first proxy only. That call compiles every policy in the
+// manifests, not just those for p, so that all invalid policies are reported.
 func (q *checkCmdState) newProxyDecision(
 	plan *proxypath.PossibleProxyChains, p *proxypath.Proxy, first bool,
 ) (*proxyDecision, error) {

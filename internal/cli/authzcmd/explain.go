@@ -196,8 +196,8 @@ func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
 
 // describePolicyActionEffect returns a phrase for how the policies of one
 // action affect a request: "is denied", "is allowed", or "is passed to the next
-// step". The last is used when no DENY policy matches. The argument verb starts
-// the phrase; it is "is" for enforced policies and "would be" for a dry run.
+// step". The last is used when no DENY policy matches. verb starts the phrase;
+// it is "is" for enforced policies and "would be" for a dry run.
 func describePolicyActionEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:

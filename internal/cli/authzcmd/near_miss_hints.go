@@ -13,8 +13,8 @@ import (
 // warningsForNearlyMatchedRules returns a warning for each policy condition
 // that the request only narrowly fails. For example, the host may differ only
 // by a port, or the method only by letter case. The policy's author probably
-// meant such a request to match. The argument x is the explanation of the
-// request's decision.
+// meant such a request to match. x is the explanation of the request's
+// decision.
 func warningsForNearlyMatchedRules(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}

@@ -44,9 +44,9 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 }
 
 // warnOfPathNormalizationBypass checks one alternative reading of an allowed
-// request's path. The argument r is the request with that alternative path. If
-// the policies deny r, the function adds a path bypass warning to out and
-// returns true. The warning ends with advice.
+// request's path. r is the request with that alternative path. If the policies
+// deny r, the function adds a path bypass warning to out and returns true. The
+// warning ends with advice.
 func (q *checkCmdState) warnOfPathNormalizationBypass(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {

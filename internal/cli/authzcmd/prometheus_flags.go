@@ -53,8 +53,8 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 }
 
 // readCallHistory queries Prometheus for the calls to the given namespaces, or to
-// all if there are none. The argument since is how far back to look. Progress is printed to standard
-// error.
+// all if there are none. since is how far back to look. Progress is printed to
+// standard error.
 func (p *prometheusFlags) readCallHistory(
 	cmd *cobra.Command, namespaces []string, since model.Duration,
 ) (*observe.CallHistory, error) {

@@ -73,8 +73,8 @@ func (f *flagsForSelectingProxy) podDataplaneMode() (istio.Mode, error) {
 }
 
 // authzConfigsFromEnvoyConfigDump loads the authorization rules of the Envoy
-// config_dump filter chain that the user selected. The argument port is the
-// request's destination port, or 0 for any port.
+// config_dump filter chain that the user selected. port is the request's
+// destination port, or 0 for any port.
 //
 // If several filter chains have the selected name, there is one result for
 // each. For example, a sidecar has one chain for TLS and one for plaintext.

@@ -11,7 +11,7 @@ import (
 )
 
 // skipReasonMeansOtherTarget reports whether a policy was skipped only because
-// it targets a different resource. The argument cause is the explanation from
+// it targets a different resource. cause is the explanation from
 // [istio.Skipped]. The output has no note for such a policy.
 func skipReasonMeansOtherTarget(cause string) bool {
 	return slices.Contains([]string{policyTargetsOthersMessage, "selects other pods", "applies to another namespace",
@@ -22,8 +22,8 @@ func skipReasonMeansOtherTarget(cause string) bool {
 const policyTargetsOthersMessage = "targets other resources"
 
 // unappliedPolicies returns the policies and rules that no proxy enforces for
-// the request, each with the reason. The argument all holds the results for
-// every route that the request might follow through the proxies.
+// the request, each with the reason. all holds the results for every route that
+// the request might follow through the proxies.
 //
 // A policy without targetRefs may be ignored by the waypoint and also not
 // select the destination's pods. The reason given for it is simply that it
@@ -58,8 +58,8 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 // isPolicyEnforcedByAnotherProxy reports whether a policy that one proxy
 // ignores applies at another proxy on the request's possible routes. For
 // example, a waypoint ignores a selector-based policy that the destination's
-// ztunnel enforces. The argument k identifies the policy, s is the proxy that
-// ignores it, and all lists the routes.
+// ztunnel enforces. k identifies the policy, s is the proxy that ignores it,
+// and all lists the routes.
 func isPolicyEnforcedByAnotherProxy(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {

@@ -145,8 +145,8 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 }
 
 // waypointTarget returns the description that is needed to compile the policies
-// that a waypoint enforces for a Service. The argument name is the Service's
-// name, and gateway is the waypoint's name.
+// that a waypoint enforces for a Service. name is the Service's name, and
+// gateway is the waypoint's name.
 //
 // It returns nil if requests to the Service do not pass through that waypoint.
 // If the manifests do not show which waypoint the Service uses, gateway is

@@ -132,8 +132,8 @@ func (p *policies) proxiesTo(to istio.Object, waypoint string, tcp bool) []*prox
 	return all
 }
 
-// waypointOf returns the waypoint on the paths to a destination, or nil. The
-// argument name, if not empty, chooses it.
+// waypointOf returns the waypoint on the paths to a destination, or nil. name,
+// if not empty, chooses it.
 func (p *policies) waypointOf(to istio.Object, name string, tcp bool) *proxypath.Proxy {
 	if to.Kind == "Workload" && name != "" {
 		to = istio.Object{Kind: "Gateway"}

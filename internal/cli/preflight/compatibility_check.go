@@ -252,9 +252,9 @@ var kubeKindsByXDSMessage = []struct{ message, kind string }{
 }
 
 // kubeObjectsConfiguringField returns the Kubernetes objects that probably set
-// the xDS field at path, so that the user knows which to edit. The argument
-// candidates lists possible objects in the form "Kind namespace/name". The
-// result keeps those whose kind configures that field.
+// the xDS field at path, so that the user knows which to edit. candidates lists
+// possible objects in the form "Kind namespace/name". The result keeps those
+// whose kind configures that field.
 //
 // If none is left, the result is a generic hint such as "DestinationRule or an
 // EnvoyFilter".

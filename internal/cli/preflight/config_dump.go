@@ -352,7 +352,7 @@ func findSourceKubeObjects(raw []byte) (out []string) {
 
 // sourceObjectName returns a display name, such as "VirtualService shop/cart",
 // for the Kubernetes object from which istiod generated some xDS configuration.
-// The arguments are the parts of istiod's reference to the object,
+// kind, namespace and name are the parts of istiod's reference to the object,
 // /namespaces/NAMESPACE/KIND/NAME.
 //
 // istiod internally converts an HTTPRoute to a VirtualService with a generated

@@ -90,10 +90,10 @@ func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopE
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
 }
 
-// addFailures adds one replica's new request failures to totals. The arguments
-// before and now are two successive readings of the replica's cumulative
-// failure counters, and their difference is added. For each kind of failure,
-// totals also keeps the details of the most recent occurrence.
+// addFailures adds one replica's new request failures to totals. before and now
+// are two successive readings of the replica's cumulative failure counters, and
+// their difference is added. For each kind of failure, totals also keeps the
+// details of the most recent occurrence.
 func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
 	previous := map[failureKey]uint64{}
 	for i := range before {

@@ -117,9 +117,9 @@ type waypointRef struct{ namespace, name string }
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
 // waypointFromLabels reads a reference to a waypoint from the labels of the
-// object o. The argument label is the key for the waypoint's name, such as
-// istio.io/use-waypoint. The argument namespaceLabel is the key for its
-// namespace, which defaults to the namespace of o.
+// object o. label is the key for the waypoint's name, such as
+// istio.io/use-waypoint. namespaceLabel is the key for its namespace, which
+// defaults to the namespace of o.
 //
 // The result named is true if the name label is present. If that label has the
 // value "none", named is true and p is the zero value.

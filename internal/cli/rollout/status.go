@@ -183,8 +183,8 @@ func (r *StatusReport) checkGateway(f *NamespaceSnapshot) bool {
 
 // checkCondition adds a named check to the report. The check passes if the
 // Kubernetes object o has a status condition of the given kind that is True.
-// The argument claim is the check's message, and hint is the advice to show if
-// the check fails.
+// claim is the check's message, and hint is the advice to show if the check
+// fails.
 func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
 	switch c := o.findCondition(kind); {
 	case c == nil:

@@ -220,8 +220,8 @@ func (r *StatusReport) checkZtunnel(ctx context.Context, k kubectl.Command, pods
 // bound the Service or ServiceEntry o to the waypoint that r describes.
 //
 // It returns false, and adds no check, if o is not labeled to use that waypoint
-// as either its primary or its canary. The argument primaryWaypoint is the
-// primary waypoint of o.
+// as either its primary or its canary. primaryWaypoint is the primary waypoint
+// of o.
 func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject, primaryWaypoint waypointRef) bool {
 	here, name := r.waypoint(), r.describe(o)
 	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +

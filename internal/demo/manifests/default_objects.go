@@ -214,8 +214,8 @@ func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
 }
 
 // collectFieldReferences adds to the index the objects that one manifest field
-// refers to. The arguments are the field's decoded value, its name, and the
-// namespace of the object that contains it.
+// refers to. value is the field's decoded value, field is its name, and
+// namespace is that of the object that contains it.
 func (o *manifestIndex) collectFieldReferences(value any, field, namespace string) {
 	switch value := value.(type) {
 	case []any:

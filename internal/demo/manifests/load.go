@@ -157,8 +157,8 @@ func Load(files []File) (*Mesh, error) {
 }
 
 // newReader returns a meshReader, which builds the demo's mesh from manifests.
-// The argument w names the waypoint that the demo will run. If w is the zero
-// value, the first waypoint in the manifests is used.
+// w names the waypoint that the demo will run. If w is the zero value, the
+// first waypoint in the manifests is used.
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},

@@ -45,7 +45,7 @@ var helmOrKustomizeFilePattern = regexp.MustCompile(
 	`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
 
 // isHelmOrKustomizeFile reports whether f configures Helm or Kustomize and is
-// not a manifest. The arguments resources and err are the result of parsing it.
+// not a manifest. resources and err are the result of parsing it.
 func isHelmOrKustomizeFile(f *File, resources []*manifest.UndecodedResource, err error) bool {
 	if !helmOrKustomizeFilePattern.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
 		func(r *manifest.UndecodedResource) bool {

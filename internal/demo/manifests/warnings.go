@@ -50,8 +50,8 @@ func (r *meshReader) warnIgnoredField(d *manifestDocument, path string) {
 }
 
 // warnUnsupportedFields warns that the demo ignores each field of the message m
-// that is set and is not among the supported names. The argument path locates m
-// within the manifest d.
+// that is set and is not among the supported names. path locates m within the
+// manifest d.
 func (r *meshReader) warnUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
 	for _, name := range setFields(m, supported...) {
 		r.warnIgnoredField(d, path+"."+name)

@@ -7,11 +7,11 @@ import (
 )
 
 // FindUnclearedStructFields returns the names of a struct's fields that still
-// hold data from a previous request. The argument object is a pointer to the
-// struct. Tests use it to verify that a pooled object leaks nothing to the next
-// request, including through fields that are added later. An empty slice may
-// keep its capacity if all its elements are zero. Fields named in ignored are
-// not checked.
+// hold data from a previous request. object is a pointer to the struct. Tests
+// use it to verify that a pooled object leaks nothing to the next request,
+// including through fields that are added later. An empty slice may keep its
+// capacity if all its elements are zero. Fields named in ignored are not
+// checked.
 func FindUnclearedStructFields(object any, ignored ...string) (fields []string) {
 	v := reflect.ValueOf(object).Elem()
 	for i := range v.NumField() {

@@ -12,8 +12,8 @@ import (
 
 // ReadWholeBody reads the entire body of the request or response that a filter
 // is processing. The returned bytes are owned by x. If the body exceeds
-// x.BodyLimit, the client gets a [BodyTooLargeReply]. The argument reader names
-// the calling filter in log messages, for example "a Lua script".
+// x.BodyLimit, the client gets a [BodyTooLargeReply]. reader names the calling
+// filter in log messages, for example "a Lua script".
 //
 // Any action other than Continue means that the request has failed. A filter's
 // Request method must then return that action. A filter's Response method must

@@ -33,9 +33,9 @@ const outageExpiry = 5 * time.Minute
 
 // RecordCall records the outcome of a call to an external service in the given
 // cluster. A non-nil err starts or extends an outage, and a nil err ends it.
-// The argument description names the service, for example "the rate limit
-// service". The argument denied is true if the calling filter fails closed, so
-// that clients' requests are rejected during the outage.
+// description names the service, for example "the rate limit service". denied
+// is true if the calling filter fails closed, so that clients' requests are
+// rejected during the outage.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
 	if t == nil || err == nil && t.outageCount.Load() == 0 {
 		return

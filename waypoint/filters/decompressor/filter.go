@@ -114,8 +114,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 }
 
 // decompress replaces the body of the current request or response with its
-// decompressed form, if the filter applies to that message. The argument fields
-// holds the message's headers.
+// decompressed form, if the filter applies to that message. fields holds the
+// message's headers.
 func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *directionConfig) {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return

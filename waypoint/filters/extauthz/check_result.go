@@ -134,8 +134,8 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 
 // validateHeaders checks the headers that the authorization service wants to
 // send to the client. It returns an error if validate_mutations is set and one
-// of them is invalid. The argument kind is the description of such a header in
-// the error message.
+// of them is invalid. kind is the description of such a header in the error
+// message.
 func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 	for _, m := range list {
 		if f.validateMutations && !callout.IsValidHeader(m.name, m.value) {

@@ -81,8 +81,8 @@ func (c *call) resume() (more bool) {
 
 // pauseMiddlewareUntilResumed blocks the net/http middleware and lets the proxy
 // continue with the request. It returns after the proxy calls resume. The
-// middleware and the proxy take turns in this way. The argument chunk holds
-// response body bytes for the proxy to forward, or is nil.
+// middleware and the proxy take turns in this way. chunk holds response body
+// bytes for the proxy to forward, or is nil.
 //
 // Any of the middleware's goroutines may call pauseMiddlewareUntilResumed, but
 // only one can be paused at a time, and the others wait. The caller must hold

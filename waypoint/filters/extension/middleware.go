@@ -228,7 +228,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 
 // forwardAndWait implements the middleware's call to the next handler. It sends
 // the request r on to the remaining filters and the upstream, and waits for the
-// response. The argument direct is true if the middleware has not wrapped the
+// response. direct is true if the middleware has not wrapped the
 // ResponseWriter.
 //
 // There are three possible results:

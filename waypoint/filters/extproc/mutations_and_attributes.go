@@ -149,8 +149,8 @@ func compileAttributes(env *cel.Env, lists ...[]string) (both [2]celAttributePro
 }
 
 // evaluateForRequest returns the values of the attributes for the telemetry
-// record r. The argument response holds the response headers, which are not in
-// the record yet. It is nil if there is no response.
+// record r. response holds the response headers, which are not in the record
+// yet. It is nil if there is no response.
 func (a celAttributePrograms) evaluateForRequest(
 	r *telemetry.Record, response *message.Head,
 ) map[string]*structpb.Struct {

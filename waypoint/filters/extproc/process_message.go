@@ -98,9 +98,9 @@ func (c *processorSession) recordFailOpen(x *filter.Exchange) {
 }
 
 // saveMetadataForProcessor takes a snapshot of the dynamic metadata and
-// attributes to send to the external processor. The argument s selects the HTTP
-// request or the response. A snapshot is needed because the goroutines that
-// stream bodies must not access the [filter.Exchange].
+// attributes to send to the external processor. s selects the HTTP request or
+// the response. A snapshot is needed because the goroutines that stream bodies
+// must not access the [filter.Exchange].
 func (c *processorSession) saveMetadataForProcessor(s httpDirection) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
@@ -113,10 +113,10 @@ func (c *processorSession) saveMetadataForProcessor(s httpDirection) {
 }
 
 // newRequest returns a ProcessingRequest with the common fields set. The caller
-// adds the headers, body or trailers. The argument s selects whether the
-// message concerns the HTTP request or the response. Only the first message for
-// each of the two includes the attributes. newRequest also records that the
-// processor has been sent data for s.
+// adds the headers, body or trailers. s selects whether the message concerns
+// the HTTP request or the response. Only the first message for each of the two
+// includes the attributes. newRequest also records that the processor has been
+// sent data for s.
 func (c *processorSession) newRequest(s httpDirection) *procRequest {
 	q := &procRequest{
 		MetadataContext: c.metadataContext[s], Attributes: c.attributesToSendByDirection[s],
@@ -163,9 +163,9 @@ func (c *processorSession) trailersRequest(s httpDirection, t *header.Fields) *p
 
 // expectResponse checks that a ProcessingResponse is of the expected kind, and
 // returns its payload. The caller passes two fields of the response as parts,
-// for example request_headers and response_headers. The argument s selects the
-// field that must be set. If that field is nil, the result is a
-// spuriousMessageError that mentions partName, such as "the headers".
+// for example request_headers and response_headers. s selects the field that
+// must be set. If that field is nil, the result is a spuriousMessageError that
+// mentions partName, such as "the headers".
 func expectResponse[T any](c *processorSession, s httpDirection, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
@@ -233,8 +233,8 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 }
 
 // applyHeadersResponse applies a, the external processor's response to request
-// or response headers, to the headers h. The argument early is the body if it
-// is already being streamed to the processor, and is nil otherwise.
+// or response headers, to the headers h. early is the body if it is already
+// being streamed to the processor, and is nil otherwise.
 //
 // The result replaced is true if the processor's status is
 // CONTINUE_AND_REPLACE. The original body and trailers are then not sent to the

@@ -379,9 +379,9 @@ type immediateResponseError struct{ *servicev3.ImmediateResponse }
 
 func (immediateResponseError) Error() string { return "external processor sent an immediate response" }
 
-// nextResponse waits for the external processor's next ProcessingResponse. The
-// argument s selects whether the response must concern the HTTP request or the
-// HTTP response. The argument limit is the timeout, and 0 means no timeout.
+// nextResponse waits for the external processor's next ProcessingResponse. s
+// selects whether the response must concern the HTTP request or the HTTP
+// response. limit is the timeout, and 0 means no timeout.
 func (c *processorSession) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }

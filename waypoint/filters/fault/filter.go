@@ -148,8 +148,8 @@ func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 }
 
 // shouldInject randomly decides whether to inject a fault, with probability s.
-// If the argument header is not empty, it names a request header with which the
-// client can lower the probability.
+// If header is not empty, it names a request header with which the client can
+// lower the probability.
 func shouldInject(s callout.RequestFraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
 		if v, ok := parseUintHeader(x, header, 32); ok {

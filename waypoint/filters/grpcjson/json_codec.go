@@ -83,8 +83,7 @@ func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 }
 
 // parseJSON parses the JSON in text and stores the result in the message m. The
-// argument into is the path of the field to fill; if it is empty, m itself is
-// filled.
+// path into names the field to fill; if it is empty, m itself is filled.
 func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	if !utf8.Valid(text) {
 		return errors.New("the body is not UTF-8")

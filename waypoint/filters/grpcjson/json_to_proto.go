@@ -115,8 +115,8 @@ func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescripto
 }
 
 // convertMessage converts the JSON in text to a protobuf message of type d
-// without splitting it, and appends the encoding to the output. The argument
-// cost is the number of bytes of memory to reserve during the conversion.
+// without splitting it, and appends the encoding to the output. cost is the
+// number of bytes of memory to reserve during the conversion.
 func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withReservedMemory(e.memoryReservation, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)

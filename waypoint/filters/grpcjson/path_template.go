@@ -69,10 +69,9 @@ func parseTemplate(text string) (pathTemplate, error) {
 }
 
 // mapSegmentIndexToRequestPath returns the index of the request path segment
-// that matches segment i of the template. The argument segments is the number
-// of segments in the request path. The index differs from i only after a "**"
-// wildcard. For example, segment 2 of "/a/**/b" matches segment 3 of
-// "/a/x/y/b".
+// that matches segment i of the template. segments is the number of segments in
+// the request path. The index differs from i only after a "**" wildcard. For
+// example, segment 2 of "/a/**/b" matches segment 3 of "/a/x/y/b".
 func (t *pathTemplate) mapSegmentIndexToRequestPath(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)

@@ -27,7 +27,7 @@ type protoToJSONConverter struct {
 var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 
 // decodeLargeMessage converts a large protobuf response message to JSON, one
-// part at a time. The argument wire holds the encoded message.
+// part at a time. wire holds the encoded message.
 func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
 	p := &protoToJSONConverter{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
@@ -111,9 +111,9 @@ func (p *protoToJSONConverter) convertMessage(
 	return text, err
 }
 
-// convertField returns the JSON value of the field f. The argument wire holds
-// the protobuf encoding of the field, or of some elements if it is repeated. It
-// returns nil if the field is omitted from JSON.
+// convertField returns the JSON value of the field f. wire holds the protobuf
+// encoding of the field, or of some elements if it is repeated. It returns nil
+// if the field is omitted from JSON.
 func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureMemoryPerInputByte
 	if f.Message() == nil && len(wire) > 2*p.largeMessageBytes {
@@ -318,8 +318,8 @@ func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int
 }
 
 // writeMapEntry converts one large entry of the protobuf map field f to a JSON
-// "key":value pair, and appends the pair to the output. The argument wire is
-// the serialized entry.
+// "key":value pair, and appends the pair to the output. wire is the serialized
+// entry.
 func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
 	// Map keys are printed differently from fields, so convert a map that has
 	// only the key. Its value must be valid by itself, which an empty Value is

@@ -224,9 +224,9 @@ func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
 }
 
 // newVerifiedToken builds the cache entry for the JWT t after its signature has
-// been verified with the JWKS in the argument set. The entry holds the request
-// headers and dynamic metadata derived from the token's claims, and an estimate
-// of its own size.
+// been verified with the JWKS in set. The entry holds the request headers and
+// dynamic metadata derived from the token's claims, and an estimate of its own
+// size.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, rawToken: t.rawToken, verifyingJWKS: set}
 	a.claimHeaderPairs, a.invalidClaimHeaderName = p.claimForwarding.convertClaimsToHeaders(t)
@@ -247,8 +247,8 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 
 // addClaimsToRequest copies the claims of a verified JWT into the request's
 // headers and dynamic metadata. Unless the provider has forward set, it also
-// removes the JWT from the request. The argument f describes where in the
-// request the JWT was found.
+// removes the JWT from the request. f describes where in the request the JWT
+// was found.
 func (p *provider) addClaimsToRequest(c *jwtVerificationState, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
 	c.headerWithInvalidClaimValue = cmp.Or(c.headerWithInvalidClaimValue, a.invalidClaimHeaderName)

@@ -274,9 +274,9 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 	return l.takeDefaultToken(priorDecision, now)
 }
 
-// takeDefaultToken applies the limiter's default token bucket to a request. The
-// argument priorDecision is the result of checking the request against the
-// descriptor buckets.
+// takeDefaultToken applies the limiter's default token bucket to a request.
+// priorDecision is the result of checking the request against the descriptor
+// buckets.
 //
 // If the default bucket is empty, the returned decision limits the request.
 // Otherwise takeDefaultToken takes one token and returns priorDecision. If

@@ -88,8 +88,8 @@ func (p *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConf
 
 // removeIdleLimiters deletes the idle rate limiters from the set. If the
 // remaining limiters use too much memory, it also evicts some per-connection
-// limiters. The argument keep identifies a limiter that must not be evicted.
-// The caller must hold p.mu.
+// limiters. keep identifies a limiter that must not be evicted. The caller must
+// hold p.mu.
 func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep rateLimiterScope) {
 	drop := func(w rateLimiterScope, l *limiter) {
 		delete(p.limitersByKey, w)

@@ -114,9 +114,9 @@ func getInvocationFromSelfArg(t *vm.Thread) *scriptInvocation {
 }
 
 // newMethodReturningAPIObject returns the Go implementation of a Lua method
-// that just returns another API object, such as connection:ssl(). The argument
-// is the class of the returned object. The new object refers to the same
-// request as the object on which the method was called.
+// that just returns another API object, such as connection:ssl(). The returned
+// object has the class given by of. The new object refers to the same request
+// as the object on which the method was called.
 func newMethodReturningAPIObject(of envoyAPIObjectType) vm.NativeFunc {
 	return func(t *vm.Thread) int {
 		c := getInvocationFromSelfArg(t)

@@ -91,10 +91,10 @@ func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 	return action
 }
 
-// closeLuaThread cleans up after one invocation of a Lua script. The argument
-// err is the invocation's error, or nil. If the script's global variables have
-// exceeded their memory limit, they are reset and a warning is logged. The
-// request still continues, because its script has already finished.
+// closeLuaThread cleans up after one invocation of a Lua script. err is the
+// invocation's error, or nil. If the script's global variables have exceeded
+// their memory limit, they are reset and a warning is logged. The request still
+// continues, because its script has already finished.
 func (c *scriptInvocation) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.luaFilter.errors.Inc()
@@ -226,8 +226,7 @@ func (c *scriptInvocation) raiseErrorIfOutOfScope(t *vm.Thread) *scriptInvocatio
 }
 
 // checkHeadersUnsent raises a Lua error if the headers have already been
-// forwarded. The argument action names the attempted operation in the error
-// message.
+// forwarded. action names the attempted operation in the error message.
 func (c *scriptInvocation) checkHeadersUnsent(t *vm.Thread, action string) {
 	if c.deferredMetadataWrites != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)

@@ -34,7 +34,7 @@ func (a *scriptMemoryBudget) maxScriptBytes() int64 { return a.maxReservableByte
 
 // maxGlobalsBytes returns how many bytes of global variables one Lua
 // interpreter may keep between requests. A script runs in several interpreters,
-// and the argument states is their number. The limit is stricter than
+// and states is their number. The limit is stricter than
 // [scriptMemoryBudget.maxScriptBytes], so that a script that leaks memory
 // cannot permanently starve other scripts.
 func (a *scriptMemoryBudget) maxGlobalsBytes(states int) int {

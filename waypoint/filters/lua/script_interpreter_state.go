@@ -79,9 +79,9 @@ func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
 }
 
 // closeLuaThread closes the Lua coroutine that ran one invocation of the
-// script. The argument err is the invocation's error, or nil. If the script's
-// global variables now exceed their memory limit, closeLuaThread returns an
-// error, and the interpreter s accepts no further invocations.
+// script. err is the invocation's error, or nil. If the script's global
+// variables now exceed their memory limit, closeLuaThread returns an error, and
+// the interpreter s accepts no further invocations.
 func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
 	p := s.script

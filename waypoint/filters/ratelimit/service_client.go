@@ -34,9 +34,9 @@ type rateLimitServiceRequest struct {
 }
 
 // buildQuery generates the descriptors to send to the rate limit service for
-// the request x. The boolean argument selects the limits: those with
-// apply_on_stream_done if it is true, and all others if it is false. The query
-// is empty if the request is not forwarded or its cluster does not exist.
+// the request x. done selects the limits: those with apply_on_stream_done if it
+// is true, and all others if it is false. The query is empty if the request is
+// not forwarded or its cluster does not exist.
 func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServiceRequest) {
 	r, clusterName := x.Route()
 	matched, _ := r.(*route.Route)

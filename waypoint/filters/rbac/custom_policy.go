@@ -14,10 +14,10 @@ import (
 const extAuthzStatPrefix = "istio_ext_authz_"
 
 // NewExtAuthzDecision returns a value for reporting one kind of decision, allow
-// or deny, that an external service makes for a CUSTOM AuthorizationPolicy. The
-// argument base names the policy and the decision. Each report increments a
-// counter in decisions, which may be nil. If dryRun is true, the decision is
-// reported but not enforced.
+// or deny, that an external service makes for a CUSTOM AuthorizationPolicy.
+// base names the policy and the decision. Each report increments a counter in
+// decisions, which may be nil. If dryRun is true, the decision is reported but
+// not enforced.
 //
 // Call NewExtAuthzDecision once per policy and decision, and reuse the result.
 func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *DecisionTelemetry {

@@ -224,8 +224,8 @@ type ruleConfig interface {
 }
 
 // newRBACFilterCore returns the state that the HTTP and network RBAC filters
-// have in common, for the rules f that were compiled from c. The argument base
-// is the prefix of the filter's counter names.
+// have in common, for the rules f that were compiled from c. base is the prefix
+// of the filter's counter names.
 func newRBACFilterCore(
 	base string, name filter.ConfiguredFilterName, c ruleConfig, f *rules.Filter, o Options,
 ) commonRBACFilter {
@@ -268,9 +268,9 @@ func (j *commonRBACFilter) evaluateAndRecordShadowRules(
 }
 
 // isAllowedByEnforcedPolicy reports whether a request that the dry-run ALLOW
-// policies deny is allowed by an enforced ALLOW policy. The argument shadow is
-// the dry-run decision. One matching ALLOW policy is enough, so enforcing the
-// dry-run policies would not deny such a request.
+// policies deny is allowed by an enforced ALLOW policy. shadow is the dry-run
+// decision. One matching ALLOW policy is enough, so enforcing the dry-run
+// policies would not deny such a request.
 func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false

@@ -111,8 +111,8 @@ func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (au
 }
 
 // shouldReplaceRecordedDecision reports whether the RBAC decision v should be
-// stored in a request's telemetry, which holds only one decision. The argument
-// current is the decision from an earlier RBAC filter, if any.
+// stored in a request's telemetry, which holds only one decision. current is
+// the decision from an earlier RBAC filter, if any.
 //
 // A denial is always stored. An allow decision is stored if a policy matched,
 // or if there is no earlier decision. A decision of rules with the action LOG

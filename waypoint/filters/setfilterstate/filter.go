@@ -177,9 +177,8 @@ const (
 // r. It returns the resulting filter state value, and whether the key must be
 // set, removed or left unchanged.
 //
-// The argument intern is a function that converts the expanded bytes to a
-// string. It can usually avoid an allocation by returning an equal string that
-// already exists.
+// intern is a function that converts the expanded bytes to a string. It can
+// usually avoid an allocation by returning an equal string that already exists.
 func (e *filterStateEntry) computeValue(
 	r *telemetry.Record, intern func([]byte) string,
 ) (text string, o filterStateChangeKind) {

@@ -122,8 +122,8 @@ func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 func (f *networkFilter) ReportInterval() time.Duration { return f.chainMetrics.ReportingInterval() }
 
 // ReportTCPSession updates the TCP metrics from the telemetry record r of a
-// session. The first call for a session counts it as opened, regardless of the
-// phase argument.
+// session. The first call for a session counts it as opened, regardless of
+// phase.
 func (f *networkFilter) ReportTCPSession(r *telemetry.Record, phase filter.TCPSessionPhase) {
 	k := tcpSessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()

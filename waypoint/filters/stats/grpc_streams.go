@@ -126,7 +126,7 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 }
 
 // untrack stops tracking the finished gRPC stream s and returns it to the pool.
-// The last two arguments are the stream's total request and response message
+// requests and responses are the stream's total request and response message
 // counts. Messages that have not been reported yet are added to the metrics.
 func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, responses uint64) {
 	sh := &t.shards[s.shardIndex]

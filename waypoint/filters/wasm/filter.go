@@ -194,8 +194,8 @@ func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool)
 }
 
 // compileExtension returns the filter for a Go extension that is built into the
-// binary and selected by a WasmPlugin's image URL. The first argument is the
-// filter's name, and the second is the extension's name.
+// binary and selected by a WasmPlugin's image URL. name is the filter's name,
+// and extension is the extension's name.
 func (h *pluginManager) compileExtension(
 	name, extension string, plugin *wasmv3.PluginConfig,
 ) (filter.HTTPFilter, error) {

@@ -204,10 +204,10 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 }
 
 // deliverGRPCEvent calls the Wasm plugin's callback e, such as
-// proxy_on_grpc_receive, for a gRPC call that the plugin started. The argument
-// token is the call's ID, and n is passed as the callback's last argument.
-// Nothing is delivered if the plugin has canceled the call. If last is true,
-// this is the call's final event, and the call is forgotten.
+// proxy_on_grpc_receive, for a gRPC call that the plugin started. token is the
+// call's ID, and n is passed as the callback's last argument. Nothing is
+// delivered if the plugin has canceled the call. If last is true, this is the
+// call's final event, and the call is forgotten.
 func (in *moduleInstance) deliverGRPCEvent(token uint64, last bool, a *calloutResult, e pluginCallback, n uint64) {
 	in.invokeRootCallback(func() bool {
 		d := in.grpcCalls[token]

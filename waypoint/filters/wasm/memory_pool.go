@@ -74,10 +74,10 @@ func (e *memoryError) Error() string {
 		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
 }
 
-// reserve counts n more bytes against the memory limit for Wasm plugins. The
-// argument extra is additional memory that the caller needs only briefly, such
-// as for a copy. It must be available now, but is not reserved. If there is not
-// enough memory, reserve returns a *memoryError that mentions purpose.
+// reserve counts n more bytes against the memory limit for Wasm plugins. extra
+// is additional memory that the caller needs only briefly, such as for a copy.
+// It must be available now, but is not reserved. If there is not enough memory,
+// reserve returns a *memoryError that mentions purpose.
 func (p *pluginMemoryBudget) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -78,9 +78,9 @@ func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
 }
 
 // failRequestForExceededLimit fails the current request, if any, because the
-// Wasm plugin has exceeded a limit in a host function. The argument resource
-// names the limit, for example "concurrent calls". The plugin instance keeps
-// running. The host function should return the resulting status to the plugin.
+// Wasm plugin has exceeded a limit in a host function. resource names the
+// limit, for example "concurrent calls". The plugin instance keeps running. The
+// host function should return the resulting status to the plugin.
 func (in *moduleInstance) failRequestForExceededLimit(resource string) abiStatus {
 	in.currentStream.reply503ForExceededLimit(resource)
 	return statusInternalFailure

@@ -139,10 +139,10 @@ func countHeaders(h *message.Head) (n uint64) {
 }
 
 // invokePluginHTTPCallback calls the Wasm plugin's callback e for headers, body
-// data or trailers. The argument direction selects the request or the response.
-// The argument size is the number of headers or body bytes, and last is the
-// end_of_stream flag. The result paused is true if the plugin wants processing
-// to wait and has not sent a local reply.
+// data or trailers. direction selects the request or the response. size is the
+// number of headers or body bytes, and last is the end_of_stream flag. The
+// result paused is true if the plugin wants processing to wait and has not sent
+// a local reply.
 func (s *streamContext) invokePluginHTTPCallback(
 	direction int, e pluginCallback, size uint64, last bool,
 ) (paused bool, err error) {
@@ -182,9 +182,9 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 const headersStatusStopIteration = 1
 
 // interceptBody returns a reader that passes the body through the Wasm plugin's
-// body callbacks. The argument direction selects the request body or the
-// response body. The first call for a direction creates the reader, and stops
-// the proxy from forwarding the original body directly.
+// body callbacks. direction selects the request body or the response body. The
+// first call for a direction creates the reader, and stops the proxy from
+// forwarding the original body directly.
 func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.stateByDirection[direction]
 	if d.pluginBody == nil {
@@ -293,10 +293,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 }
 
 // finishHeaders completes the processing of request or response headers after
-// the Wasm plugin's callback has run. The argument err is the callback's error,
-// or nil. If the plugin has callbacks for the body or trailers, the body is
-// routed through the plugin. finishHeaders then unlocks the Wasm instance, and
-// returns whether the filter chain should continue or stop.
+// the Wasm plugin's callback has run. err is the callback's error, or nil. If
+// the plugin has callbacks for the body or trailers, the body is routed through
+// the plugin. finishHeaders then unlocks the Wasm instance, and returns whether
+// the filter chain should continue or stop.
 func (s *streamContext) finishHeaders(direction int, err error) filter.FilterChainAction {
 	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, requestAndResponseCallbacks[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&

@@ -6,10 +6,10 @@ import (
 	"unsafe"
 )
 
-// Load compiles Lua source code into a function, or raises a syntax error. The
-// argument chunk is the name of the source in error messages. If the callback
-// observe is not nil, it is called for each name that the source uses without
-// declaring it.
+// Load compiles Lua source code into a function, or raises a syntax error.
+// chunk is the name of the source in error messages. If the callback observe is
+// not nil, it is called for each name that the source uses without declaring
+// it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
 	scratch := t.scratchMemoryBytes
 	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
@@ -140,8 +140,7 @@ func (c *compiler) reserveRegisters(n, line int) int {
 }
 
 // ensureRegisterCount records that the function being compiled needs at least
-// the given number of registers (the argument end). It raises a syntax error if
-// that number exceeds maxRegisters.
+// end registers. It raises a syntax error if that number exceeds maxRegisters.
 func (c *compiler) ensureRegisterCount(end, line int) {
 	if end > maxRegisters {
 		c.raiseSyntaxErrorAt(line, "function or expression too complex")

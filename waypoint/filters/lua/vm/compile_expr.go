@@ -286,9 +286,9 @@ func conditionalJumpOp(truthy bool) opcode {
 	return opJumpIfFalse
 }
 
-// emitConditionalJump emits code that jumps if the truth value of e equals the
-// argument want, and otherwise falls through. It appends the positions of the
-// jump instructions to the slice jumps and returns the result.
+// emitConditionalJump emits code that jumps if the truth value of e equals
+// want, and otherwise falls through. It appends the positions of the jump
+// instructions to the slice jumps and returns the result.
 func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister

@@ -249,7 +249,7 @@ func (l *lexer) readEscape(text []byte) []byte {
 
 // readDigits reads the number in a string escape sequence, which has a limited
 // number of digits in the given base. It raises a syntax error if the number is
-// invalid or exceeds the argument largest.
+// invalid or exceeds largest.
 func (l *lexer) readDigits(valid func(byte) bool, base, length int, largest uint64) uint64 {
 	start := l.pos
 	for l.pos < start+length && valid(l.peek(0)) {

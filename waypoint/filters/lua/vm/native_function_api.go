@@ -146,9 +146,8 @@ func (t *Thread) runtimeError(format string, args ...any) {
 }
 
 // typeError raises a Lua error because an operation does not support the type
-// of v. The argument action names the operation. The last argument is the
-// position of v among the current instruction's operands (0 or 1), or noOperand
-// if v is not an operand.
+// of v. action names the operation. operand is the position of v among the
+// current instruction's operands (0 or 1), or noOperand if v is not an operand.
 func (t *Thread) typeError(v Value, action string, operand int) {
 	if name := t.operandName(0, operand); name != "" {
 		t.runtimeError("attempt to %s %s (a %s value)", action, name, v.Kind())
@@ -177,9 +176,9 @@ func (f *frame) currentPos() *sourcePos {
 
 // operandName returns a description such as "local 'x'" for use in a Lua error
 // message. It describes the variable behind the given operand of the
-// instruction being executed. The argument level selects the call frame, where
-// 0 is the running function. The result is "" if the operand has no name in the
-// source code.
+// instruction being executed. level selects the call frame, where 0 is the
+// running function. The result is "" if the operand has no name in the source
+// code.
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {

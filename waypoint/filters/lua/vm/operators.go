@@ -69,9 +69,9 @@ func (s *State) metamethodOfEitherOperand(x, y Value, e metamethodID) Value {
 }
 
 // startMetamethod begins a call to the Lua metamethod handler with the given
-// arguments. The argument results specifies where the return values go. The
-// call uses the stack slots above the running function's registers, so those
-// registers are preserved.
+// arguments. results specifies where the return values go. The call uses the
+// stack slots above the running function's registers, so those registers are
+// preserved.
 func (t *Thread) startMetamethod(results returnValueDestination, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.registerBase) + f.fn.proto.registerCount
@@ -321,10 +321,9 @@ func (t *Thread) concat(first, last int) (done bool) {
 }
 
 // raiseConcatError raises the Lua error "attempt to concatenate ..." for the
-// value v. The argument i is the zero-based position of v in the a .. b .. c
-// expression being evaluated. It is used to look up the variable's name for the
-// message, which works because the compiler stores the operands' names
-// consecutively.
+// value v. i is the zero-based position of v in the a .. b .. c expression
+// being evaluated. It is used to look up the variable's name for the message,
+// which works because the compiler stores the operands' names consecutively.
 func (t *Thread) raiseConcatError(v Value, i int) {
 	f := t.frameAt(0)
 	if name := f.fn.proto.operandNames[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {

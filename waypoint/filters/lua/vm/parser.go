@@ -62,9 +62,9 @@ func (p *parser) expect(t token) {
 	}
 }
 
-// expectClosing consumes the token that closes a construct, such as "end". The
-// arguments opening and line give the token that began the construct and its
-// line. It raises a syntax error if the closing token is missing.
+// expectClosing consumes the token that closes a construct, such as "end".
+// opening and line give the token that began the construct and its line. It
+// raises a syntax error if the closing token is missing.
 func (p *parser) expectClosing(closing, opening token, line int) {
 	if p.token != closing && line != p.line {
 		p.raiseSyntaxError("'%s' expected (to close '%s' at line %d)", closing, opening, line)

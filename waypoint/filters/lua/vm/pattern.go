@@ -280,8 +280,8 @@ func inBracketSet(c byte, set string) bool {
 }
 
 // inCharClass reports whether the character c belongs to a Lua pattern class
-// such as %d. The argument class is the letter after the percent sign. An
-// uppercase letter negates the class.
+// such as %d. class is the letter after the percent sign. An uppercase letter
+// negates the class.
 func inCharClass(c, class byte) bool {
 	visible := c > ' ' && c < 0x7f
 	var found bool

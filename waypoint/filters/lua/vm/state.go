@@ -111,9 +111,9 @@ func (s *State) Globals() *Table { return s.globals }
 func (s *State) Close() { s.trySetReservedMemory(0) }
 
 // NewRootThread returns a top-level Lua thread, on which Go code can run a Lua
-// function by calling [Thread.Resume]. The argument host is an arbitrary value
-// that Go functions called from Lua can retrieve with [Thread.HostData]. The
-// caller must close the thread with [State.CloseRootThread].
+// function by calling [Thread.Resume]. host is an arbitrary value that Go
+// functions called from Lua can retrieve with [Thread.HostData]. The caller
+// must close the thread with [State.CloseRootThread].
 func (s *State) NewRootThread(host any) *Thread {
 	t := s.reusableRootThread
 	if s.reusableRootThread = nil; t == nil {

@@ -200,8 +200,7 @@ func (s *State) setTableLiteralItem(t *Table, i int, v Value) {
 }
 
 // setTableLiteralItems stores values as consecutive array elements of t while a
-// Lua table constructor is evaluated. The argument first is the index of the
-// first element.
+// Lua table constructor is evaluated. first is the index of the first element.
 func (s *State) setTableLiteralItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
