@@ -65,8 +65,8 @@ type attributeValueCountKind uint8
 
 const (
 	noValue        attributeValueCountKind = iota
-	singleValue                            // the value is in first
-	multipleValues                         // the values are in all
+	singleValue                            // the value is in firstValue
+	multipleValues                         // the values are in valuesIfMultiple
 	// repeatedHeaderValue marks a header with several lines that have not been
 	// collected yet. A certain match needs only the first line.
 	repeatedHeaderValue

@@ -16,7 +16,7 @@ type Pattern struct {
 	matchOp     stringMatchType
 	ignoreCase  bool           // applies to ASCII letters only
 	textToMatch string         // lowercase if ignoreCase is set
-	displayText string         // original spelling; if empty, use text
+	displayText string         // original spelling; if empty, use textToMatch
 	regex       *compiledRegex // for opRegex
 	// addressRanges holds the address ranges for opAddressInRanges.
 	addressRanges []netip.Prefix

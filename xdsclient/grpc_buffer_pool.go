@@ -27,7 +27,7 @@ type grpcFrameBufferPool struct {
 	mu                    sync.Mutex
 	buffersInUse          int       // held by gRPC or a pooledResponse
 	currentBlock          *memBlock // the block for the next buffer
-	unallocatedSpace      []byte    // the unallocated rest of current
+	unallocatedSpace      []byte    // the unallocated rest of currentBlock
 	isBetweenMessages     bool      // the last buffer ended a message
 	heapAllocatedBlock    *memBlock
 	offHeapBlocks         *memBlockList

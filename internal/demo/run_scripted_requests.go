@@ -94,7 +94,7 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 }
 
 // manifestFiles returns the manifests that are active during the step. These
-// are the files in base, minus st.omittedManifestFile, plus
+// are the files in base, minus st.manifestFileToRemove, plus
 // st.extraManifestFiles.
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File

@@ -77,8 +77,8 @@ type Queue[T any] struct {
 
 	mu                     sync.Mutex
 	pendingItems           []queuedItem[T]
-	spareItemBuffer        []queuedItem[T] // reusable storage for the next pending
-	pendingSize            Load            // the items in pending
+	spareItemBuffer        []queuedItem[T] // reusable storage for the next pendingItems
+	pendingSize            Load            // the size of pendingItems
 	pendingAndInFlightSize Load            // the items pending or being sent
 	unreportedDrops        uint64          // drops not yet passed to LossLogger
 	senderRunning          bool

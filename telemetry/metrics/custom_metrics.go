@@ -25,7 +25,7 @@ type customMetric struct {
 	metricType          stats.MetricType
 	valueExpression     string
 	compiledValueExpr   *cel.Program
-	overrideExpressions celExpressionList // the expressions used by rules
+	overrideExpressions celExpressionList // the expressions used by overrideRules
 	overrideRules       []metricOverrideRule
 }
 

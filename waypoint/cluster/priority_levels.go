@@ -12,9 +12,9 @@ import (
 // balancing priority, together with their health totals.
 type lbPriorityLevel struct {
 	loadBalancerHostSet     // usable hosts; all hosts in panic mode
-	healthyHostCount    int // usable hosts, out of total
+	healthyHostCount    int // usable hosts, out of hostCount
 	hostCount           int
-	drainingHostCount   int // not counted in total, because they have not failed
+	drainingHostCount   int // not counted in hostCount, because they have not failed
 	inPanicMode         bool
 	// maxTrafficFraction is the fraction of all traffic that the level can
 	// accept.

@@ -24,7 +24,7 @@ const (
 	chunkInPadding                     // after whitespace following the digits
 	chunkInExtension                   // in an extension, which is dropped
 	chunkAtSizeLF                      // after the CR of the size line
-	chunkInData                        // remaining > 0
+	chunkInData                        // remainingChunkBytes > 0
 	chunkAtDataCR                      // after the data
 	chunkAtDataLF                      //
 	chunkInTrailers                    // after the last chunk; the caller continues

@@ -21,7 +21,7 @@ type pooledByteQueue struct {
 type chunk struct {
 	next              *chunk
 	buf               []byte // the entire buffer
-	readPos, writePos int    // buf[r:w] is unread
+	readPos, writePos int    // buf[readPos:writePos] is unread
 	// extraOwners counts the calls to Retain that no Free has matched.
 	extraOwners atomic.Int32
 }

@@ -27,7 +27,7 @@ type frameWriter struct {
 	vectoredWriteTransport LargeBodyTransport // nil if the transport cannot write blocks
 	queuedZeroCopyChunks   []zeroCopyPayload  // sorted by offset in buf
 	reusableZeroCopyList   []zeroCopyPayload
-	queuedZeroCopyBytes    int      // total size of blocks
+	queuedZeroCopyBytes    int      // total size of queuedZeroCopyChunks
 	vectoredWriteBufs      [][]byte // scratch space of the writer
 
 	nextBufferSizeHint     int // in bytes; sizes the next buffer

@@ -54,7 +54,7 @@ type streamReceiveState struct {
 	readCond sync.Cond
 
 	nextUnreadHeaders *message.Head       // returned by the next ReadHead
-	queuedHeads       []queuedHeaderBlock // returned after head
+	queuedHeads       []queuedHeaderBlock // returned after nextUnreadHeaders
 	// headerLimitErr is set on a server if the request headers exceeded a
 	// limit. ReadHead returns it together with the incomplete headers.
 	headerLimitErr *message.MalformedError

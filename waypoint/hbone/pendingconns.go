@@ -19,7 +19,7 @@ import (
 // before the handshake.
 type PendingConnLimiter struct {
 	MaxPendingConns int           // concurrent pending connections; 0: no limit
-	EvictedCount    atomic.Uint64 // connections closed to stay within Max
+	EvictedCount    atomic.Uint64 // connections closed to stay within MaxPendingConns
 
 	mu                sync.Mutex
 	pendingCount      int

@@ -99,7 +99,7 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 }
 
 // WriteNonBlocking implements [h2.NonBlockingWriter]. It may be called only if
-// SupportsBulkIO returns true, and not concurrently with another write.
+// SupportsVectoredIO returns true, and not concurrently with another write.
 func (c *TLSConn) WriteNonBlocking(p []byte) (sent bool) {
 	c.tlsRecordBatcher.beginBatch()
 	_, err := c.Conn.Write(p)

@@ -128,7 +128,7 @@ type descriptorEntryFunc func(x *filter.Exchange) (DescriptorEntry, bool)
 // request.
 type rateLimitRequestCost struct {
 	fixedCost        uint64
-	costFormatString *format.Format // if nil, fixed is used
+	costFormatString *format.Format // if nil, fixedCost is used
 	subtractsHits    bool
 }
 

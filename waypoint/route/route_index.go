@@ -45,7 +45,7 @@ const (
 type literalMatchCondition struct {
 	kind              requestAttributeKind
 	headerOrQueryName string // header or query parameter name
-	mustMatchExactly  bool   // false if literal is only a prefix
+	mustMatchExactly  bool   // false if valueOrPrefix is only a prefix
 	valueOrPrefix     string
 }
 

@@ -14,7 +14,7 @@ import (
 type stringMatcher struct {
 	authz.Pattern
 	requiredPrefix string // common to all matches, ignoring case
-	isExactMatch   bool   // prefix is the entire value
+	isExactMatch   bool   // requiredPrefix is the entire value
 	// substringRequiredByRegexp is a substring of every value that matches a
 	// regular expression. Hundreds of routes may test the same long header, and
 	// a substring search is about 100 times faster than a regular expression.

@@ -97,7 +97,7 @@ type Session struct {
 	// filterChainAtAdmission is the chain whose filters allowed the session. It
 	// is nil until they have.
 	filterChainAtAdmission  *compiled.Chain
-	lastCheckedFilterChain  *compiled.Chain // the chain that result applies to
+	lastCheckedFilterChain  *compiled.Chain // the chain that decisionAfterConfigPush applies to
 	decisionAfterConfigPush recheck.Decision
 	drainTimer              recheck.DrainTimer
 

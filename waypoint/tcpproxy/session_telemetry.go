@@ -43,7 +43,7 @@ func (s *Session) notifyReporters(list sessionReporters, p filter.TCPSessionPhas
 	if len(list) == 0 {
 		return
 	}
-	r := s.telemetryRecord // copy; the session's goroutine owns s.rec
+	r := s.telemetryRecord // copy; the session's goroutine owns the original
 	s.fillTelemetryRecord(&r)
 	for _, f := range list {
 		f.ReportTCPSession(&r, p)

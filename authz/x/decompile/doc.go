@@ -2,7 +2,7 @@
 // that istiod generated from them.
 //
 //	for _, p := range decompile.RecoverPolicies(filters) {
-//		// Use p.Spec, or report p.DecompileProblem and p.RBAC.
+//		// Use p.Spec, or report p.FailureReason and p.OriginalRBACPolicies.
 //	}
 //
 // The package never guesses at rules. Each recovered policy is compiled again

@@ -121,7 +121,7 @@ type Pod struct {
 	Labels            map[string]string
 	ServiceAccount    ServiceAccount
 	WorkloadName      string // name of the Deployment, or of the pod
-	OwnedByDeployment bool   // Workload names a Deployment
+	OwnedByDeployment bool   // WorkloadName names a Deployment
 	NamedPorts        map[string]uint16
 	ContainerPorts    []uint16 // empty if none are declared
 	// UsesHBONE is false if the pod is outside the mesh because of the label

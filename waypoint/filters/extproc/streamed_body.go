@@ -26,7 +26,7 @@ type streamedBody struct {
 	direction httpDirection
 	httpMessageSendModes
 	source            filter.BodySource
-	memoryReservation *filter.MemoryReservation // reserves chunks
+	memoryReservation *filter.MemoryReservation // reserves queuedChunks
 	sendingChunk      atomic.Bool               // sendLoop is sending a chunk
 
 	// The following fields are guarded by session.mu.

@@ -30,7 +30,7 @@ type jsonToProtoConverter struct {
 	codec
 	memoryReservation *filter.MemoryReservation
 	protoOutput       []byte
-	reservedBytes     int // bytes reserved for out
+	reservedBytes     int // bytes reserved for protoOutput
 	nestingDepth      int
 }
 

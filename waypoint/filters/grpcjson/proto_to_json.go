@@ -20,7 +20,7 @@ type protoToJSONConverter struct {
 	codec
 	memoryReservation *filter.MemoryReservation
 	jsonOutput        []byte
-	reservedBytes     int // bytes reserved for out
+	reservedBytes     int // bytes reserved for jsonOutput
 	nestingDepth      int
 }
 

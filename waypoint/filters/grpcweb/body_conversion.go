@@ -55,7 +55,7 @@ type responseEncoder struct {
 	encodedBuf []byte
 
 	frameHeader           [5]byte // flags and length of the current frame
-	frameHeaderLen        int     // bytes received of prefix
+	frameHeaderLen        int     // bytes received of frameHeader
 	remainingMessageBytes uint32
 	pendingBase64Input    []byte // up to two bytes not yet encoded
 }

@@ -17,7 +17,7 @@ type bodyStream struct {
 	call           *scriptInvocation
 	scriptWaitsFor scriptWaitReason
 	bodyEnded      bool
-	trailers       *header.Fields // set together with ended
+	trailers       *header.Fields // set together with bodyEnded
 	// lastReplacementChunkSize is the size of the last chunk if the script
 	// replaced it.
 	lastReplacementChunkSize int

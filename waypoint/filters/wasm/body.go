@@ -18,8 +18,8 @@ type pluginBody struct {
 	stream                  *streamContext
 	httpDirection           int
 	source                  filter.BodySource
-	maxBufferedBytes        int                       // maximum size of paused, in bytes
-	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready
+	maxBufferedBytes        int                       // maximum size of pausedBytes
+	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready bytes
 	// areHeadersPaused is true while the headers wait for the plugin to release
 	// the body.
 	areHeadersPaused bool

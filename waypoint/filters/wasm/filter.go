@@ -166,7 +166,7 @@ type httpFilter struct {
 // called.
 func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplementedFuncWarnings() }
 
-// AwaitedResource returns a value whose IsLoadedOrFailed function becomes true
+// AwaitedResource returns a value whose IsDoneLoading function becomes true
 // when the Wasm plugin calls an unimplemented host function that it has not
 // called before. The proxy then recompiles the configuration, which adds the
 // function to the report of unsupported configuration. No resource is actually

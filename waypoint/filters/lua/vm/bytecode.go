@@ -4,7 +4,7 @@ package vm
 type funcProto struct {
 	code            []instruction
 	sourcePositions []sourcePos // one for each instruction
-	operandNames    []string    // for error messages; names[0] is ""
+	operandNames    []string    // for error messages; element 0 is ""
 	constants       []Value
 	nestedFunctions []*funcProto
 	upvalueSources  []upvalueSource // the upvalues of a new closure

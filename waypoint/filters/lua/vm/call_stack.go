@@ -54,7 +54,7 @@ type frame struct {
 	functionStackSlot int32 // where the function was when it was called
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
-	varargCount       int32 // how many extra arguments lie just below base
+	varargCount       int32 // how many extra arguments lie just below registerBase
 	// interruptedConcatSlot is the stack slot of the last operand of a
 	// concatenation that a metamethod has interrupted, or 0 if there is none.
 	interruptedConcatSlot int32

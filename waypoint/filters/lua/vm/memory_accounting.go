@@ -46,8 +46,8 @@ type memoryUsageTracker struct {
 	budget                    Budget
 	bytesReservedFromBudget   int
 	reachableBytes            int // reachable at the last measurement
-	bytesReachableFromGlobals int // the part of live that does not depend on a task
-	usedBytes                 int // live plus later allocations
+	bytesReachableFromGlobals int // the part of reachableBytes that does not depend on a task
+	usedBytes                 int // reachableBytes plus later allocations
 	totalAllocatedBytes       int // allocated since the state was created
 	// bytesAllocatedByClosedThreads is the memory allocated by the tasks that
 	// were closed since the last measurement.
