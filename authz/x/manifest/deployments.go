@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -47,13 +48,44 @@ func (w *inputFileWalker) planDeployments(root string) map[string][]placement {
 	for visited := -1; visited < len(p.visited); {
 		visited = len(p.visited)
 		w.followKustomizeAndFluxReferences(root)
-		for _, d := range p.deployments() {
+		for _, d := range p.withoutAlternatives(p.deployments()) {
 			if !slices.Contains(w.resultReceiver.options.skippedDeployments, d.dir) {
 				p.visit(d.dir, d.placement)
 			}
 		}
 	}
 	return p.placements
+}
+
+// withoutAlternatives removes the other overlays of the chosen variant's base.
+// Their objects can have other names, so they need not conflict with it.
+func (p *deploymentPlanner) withoutAlternatives(all []appliedDir) []appliedDir {
+	variant := p.resultReceiver.options.variant
+	if variant == nil {
+		return all
+	}
+	for _, chosen := range slices.Clone(all) {
+		if !variant.matches(chosen.dir) {
+			continue
+		}
+		variant.deployment = chosen.dir
+		all = slices.DeleteFunc(all, func(d appliedDir) bool {
+			// An overlay of the same name is the same environment of another application.
+			return filepath.Base(d.dir) != filepath.Base(chosen.dir) && p.shareBase(d.dir, chosen.dir)
+		})
+	}
+	return all
+}
+
+// shareBase reports whether two kustomizations include the same Service, workload
+// or Gateway. Applications may have other files in common, such as a policy.
+func (p *deploymentPlanner) shareBase(a, b string) bool {
+	for path := range p.includedBy(a) {
+		if p.includedBy(b)[path] && !p.walkedDirs[path] && selectablePattern.Match(readFileWithinLimit(path)) {
+			return true
+		}
+	}
+	return false
 }
 
 // includedBy returns the absolute paths that the kustomization in dir lists,
@@ -292,6 +324,13 @@ func (r *manifestReader) recordDeployed(n *documentNode, kind string) {
 	c.objects[key] = sha256.Sum256(text)
 	if isWorkload || kind == "Service" {
 		c.applications[key] = true
+	}
+	// A name prefix does not make two applications of one, because the Services of
+	// both would select the pods of both.
+	pods := stringMap(n.memberValue("spec").memberValue("template").memberValue("metadata").memberValue("labels"))
+	if isWorkload && len(pods) > 0 {
+		key = fmt.Sprint("a ", kind, " in ", r.namespaceOf(n), " with the labels ", pods)
+		c.objects[key], c.applications[key] = [sha256.Size]byte{}, true
 	}
 }
 

@@ -45,7 +45,8 @@ type Options struct {
 	// used by concurrent calls.
 	Cache *ParseCache
 
-	skippedDeployments []string // those of other variants
+	skippedDeployments []string       // those of other variants
+	variant            *chosenVariant // nil if the user chose none
 }
 
 // maxInputBytes limits the total size of all input files. The limit exceeds the

@@ -38,6 +38,9 @@ const maxLoadedOverlays = 30
 // LoadPerOverlay returns an error if there are more than 30 overlays, or if a
 // single file contains conflicting definitions.
 func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, error) {
+	if dir != "" {
+		o.variant = &chosenVariant{name: filepath.Clean(dir)}
+	}
 	set, err := Load(paths, o)
 	v := multiEnvironmentLoader{
 		dirsDefiningSameObjects: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
@@ -63,13 +66,12 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		if variantDir == "" || dir != "" && len(out) > 0 {
 			return out, nil
 		}
-		// Also match by path suffix, so that one name works for two checkouts
-		// of a repository.
 		if variantDir = filepath.Clean(variantDir); dir != "" {
-			if i := slices.IndexFunc(v.conflictingDirs, func(f string) bool {
-				return strings.HasSuffix(f, string(filepath.Separator)+variantDir)
-			}); i >= 0 {
+			if i := slices.IndexFunc(v.conflictingDirs, o.variant.matches); i >= 0 {
 				variantDir = v.conflictingDirs[i]
+			} else if o.variant.deployment != "" {
+				variantDir = o.variant.deployment
+				v.conflictingDirs = append(v.conflictingDirs, variantDir)
 			}
 		}
 		if !slices.Contains(v.conflictingDirs, variantDir) {
@@ -87,6 +89,18 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 				"resources; run the command on each directory separately")
 		}
 	}
+}
+
+// A chosenVariant is the overlay that the user asked for.
+type chosenVariant struct {
+	name       string
+	deployment string // a deployment that matches, once Load has found one
+}
+
+// matches reports whether c names dir. A suffix of the path is enough, so that
+// one name works for two checkouts of a repository.
+func (c *chosenVariant) matches(dir string) bool {
+	return dir == c.name || strings.HasSuffix(dir, string(filepath.Separator)+c.name)
 }
 
 // An UnknownOverlayError reports that the directory passed to [LoadPerOverlay]

@@ -53,6 +53,8 @@ the input is not enough to decide.`,
 				versions = preferVariants(versions, func(s *manifest.Set) bool {
 					return slices.Contains(s.Targets(), target[0])
 				})
+				// A policy can name a Service that its overlay has renamed.
+				versions = preferVariants(versions, func(s *manifest.Set) bool { return s.Service(target[0]) != nil })
 			}
 			if len(versions) > 1 {
 				return q.checkEachOverlay(cmd, versions)
