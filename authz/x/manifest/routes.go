@@ -129,6 +129,11 @@ func (s *Set) Subset(host, name string) map[string]string {
 	return all[0]
 }
 
+// ServiceEntryHosts returns the hosts of a ServiceEntry.
+func (s *Set) ServiceEntryHosts(o istio.Object) []string {
+	return s.parsedMeshResources.serviceEntryHosts[o]
+}
+
 // hostsOf returns the names under which other objects refer to a Service or
 // ServiceEntry.
 func (s *Set) hostsOf(service istio.Object) []string {

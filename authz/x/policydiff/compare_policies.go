@@ -36,7 +36,7 @@ import (
 
 // A PolicyRevision holds the manifests from either before or after a change,
 // together with the destination for which [Compare] evaluates them. Both
-// revisions must have the same destination.
+// revisions must have the same destination, unless it was renamed.
 type PolicyRevision struct {
 	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
@@ -58,6 +58,9 @@ type Options struct {
 	Clients [][]string
 	// SkipClient, if not empty, is an identity whose requests are not compared.
 	SkipClient string
+	// FindBypasses also reports the requests that a route starts to send to a
+	// Service whose own policies deny them. See [DecisionChange.Bypass].
+	FindBypasses bool
 	// MaxRequests is the maximum number of requests to generate. Zero means
 	// witness.DefaultMaxRequests.
 	MaxRequests int
@@ -81,6 +84,9 @@ type Report struct {
 type DecisionChange struct {
 	Before AuthzOutcome `json:"before"`
 	After  AuthzOutcome `json:"after"`
+	// Bypass is true if the decision is the same, but a route starts to send the
+	// requests to a Service whose own policies deny them.
+	Bypass bool `json:"bypass,omitempty"`
 	// ExampleRequest is the simplest request in the group.
 	ExampleRequest query.Query `json:"-"`
 	// CheckCommandArgs are the "waypoint authz check" arguments that reproduce
@@ -122,6 +128,9 @@ type PolicyEdit struct {
 	Namespace  string `json:"namespace"`
 	Name       string `json:"name"`
 	ChangeType string `json:"what"` // "added", "removed" or "changed"
+	// AttachmentOnly is true if the policy exists on both sides, and was only
+	// added to or removed from the target.
+	AttachmentOnly bool `json:"attachmentOnly,omitempty"`
 	// AffectsAuthzDecisions is true if at least one of the reported changes
 	// depends on this edit.
 	AffectsAuthzDecisions bool `json:"effect"`
@@ -152,11 +161,24 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		}
 	}
 	edits, changed := diffPolicies(was.enforcedPolicies, is.enforcedPolicies)
+	for i, e := range edits {
+		edits[i].AttachmentOnly = e.ChangeType != "changed" &&
+			before.Manifests.Policy(e.Namespace, e.Name) != nil && after.Manifests.Policy(e.Namespace, e.Name) != nil
+	}
 	report := &Report{PolicyEdits: edits}
 	if len(edits) == 0 && was.key == is.key {
 		return report, nil
 	}
 	report.Unknowns = listUnknowns(was, is)
+	var bypassed []istio.Policy
+	if o.FindBypasses {
+		bypassed = is.bypassedPolicies()
+	}
+	for i := range bypassed {
+		if !containsPolicy(changed, &bypassed[i]) {
+			changed = append(changed, bypassed[i])
+		}
+	}
 	jwtRules := slices.Concat(was.jwtRules, is.jwtRules)
 	var issuers []string
 	for _, r := range jwtRules {
@@ -177,6 +199,9 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	for _, q := range found.Queries {
 		requests.add(q)
 	}
+	if was.rejectsPlaintext || is.rejectsPlaintext {
+		requests.addIdentities(witness.Stranger(is.meshSettingsForTestRequests().TrustDomains[0]))
+	}
 	requests.varyRoutes()
 	requests.varyTokens(jwtRules)
 	requests.varyPorts(&o)
@@ -191,22 +216,27 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	for i := range found.Queries {
 		q := &found.Queries[i]
 		pair := [2]AuthzOutcome{was.authorizeRequest(q), is.authorizeRequest(q)}
+		same, bypass := pair[0].equivalent(pair[1]), ""
+		if same && bypassed != nil {
+			bypass = describeNewBypass(q, was, is)
+		}
 		if was.err != nil {
 			return nil, fmt.Errorf("before: %w", was.err)
 		}
 		if is.err != nil {
 			return nil, fmt.Errorf("after: %w", is.err)
 		}
-		if pair[0].Decision == pair[1].Decision && (pair[0].Decision != DependsOnProxyPath || pair[0] == pair[1]) &&
-			(pair[0].Decision != DelegatedToProvider ||
-				pair[0].DecidingRule.Provider == pair[1].DecidingRule.Provider) {
+		if bypass != "" {
+			pair[1].DecidedBy = bypass
+		} else if same {
 			continue
 		}
 		j, known := at[pair]
 		if !known {
 			j = len(report.Changes)
 			at[pair] = j
-			report.Changes = append(report.Changes, DecisionChange{Before: pair[0], After: pair[1], ExampleRequest: *q})
+			report.Changes = append(report.Changes,
+				DecisionChange{Before: pair[0], After: pair[1], Bypass: same, ExampleRequest: *q})
 		}
 		c := &report.Changes[j]
 		if c.RequestCount++; len(c.sampleRequests) < maxSamplesPerChange {
@@ -260,7 +290,7 @@ const maxSamplesPerChange = 50
 // the decision for one of the report's example requests.
 func (r *Report) markEditIfItAffectsDecisions(e *PolicyEdit, was, is *policyRevisionEvaluator) error {
 	for _, side := range [][2]*policyRevisionEvaluator{{was, is}, {is, was}} {
-		swapped := side[0].cloneWithPolicyReplaced(e, side[1].Manifests)
+		swapped := side[0].cloneWithPolicyReplaced(e, side[1].enforcedPolicies)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
 				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Decision,
@@ -276,6 +306,12 @@ func (r *Report) markEditIfItAffectsDecisions(e *PolicyEdit, was, is *policyRevi
 		}
 	}
 	return nil
+}
+
+// equivalent reports whether v and other have the same effect on a request.
+func (v AuthzOutcome) equivalent(other AuthzOutcome) bool {
+	return v.Decision == other.Decision && (v.Decision != DependsOnProxyPath || v == other) &&
+		(v.Decision != DelegatedToProvider || v.DecidingRule.Provider == other.DecidingRule.Provider)
 }
 
 func (v AuthzOutcome) permissiveness() int {
@@ -321,5 +357,8 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 // ChangeInPermissiveness returns a positive number if c makes the policies more
 // permissive, and a negative number if it makes them more restrictive.
 func (c *DecisionChange) ChangeInPermissiveness() int {
+	if c.Bypass {
+		return 1
+	}
 	return c.After.permissiveness() - c.Before.permissiveness()
 }

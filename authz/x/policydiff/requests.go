@@ -221,6 +221,17 @@ func (s *requestSet) add(q query.Query) {
 	}
 }
 
+// addIdentities repeats the requests that have no identity with the given one.
+// Where pods require mutual TLS, only such a request gets to the policies.
+func (s *requestSet) addIdentities(identity string) {
+	for _, q := range s.all {
+		if q.ClientIdentity == "" {
+			q.ClientIdentity = identity
+			s.add(q)
+		}
+	}
+}
+
 // varyPorts sends the requests without a port to each port.
 func (s *requestSet) varyPorts(o *Options) {
 	if len(o.Ports)+len(o.ExtraPorts) == 0 {
@@ -268,7 +279,7 @@ func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 func (s *requestSet) varyRoutes() {
 	for _, atGateway := range []bool{false, true} {
 		rules := slices.DeleteFunc(slices.Clone(s.rules), func(r *mesh.Rule) bool {
-			return atGateway != slices.ContainsFunc(r.Route.Gateways, func(g string) bool { return g != "mesh" })
+			return atGateway != isAtGateway(r)
 		})
 		if len(rules) == 0 {
 			continue
@@ -284,6 +295,10 @@ func (s *requestSet) varyRoutes() {
 			}
 		}
 	}
+}
+
+func isAtGateway(r *mesh.Rule) bool {
+	return slices.ContainsFunc(r.Route.Gateways, func(g string) bool { return g != "mesh" })
 }
 
 // varyClients repeats the requests for each client that the policies or the

@@ -29,6 +29,8 @@ type policyRevisionEvaluator struct {
 	jwtRules         []jwtsim.JWTRuleSettings
 	rules            []*mesh.Rule
 	unknowns         map[string]*manifest.Unknown // by key
+	findsBypasses    bool
+	rejectsPlaintext bool // some pods reject a client without an identity
 	// key is equal for two evaluators that decide every request in the same way,
 	// unless one of their policies was edited.
 	key string
@@ -38,7 +40,7 @@ type policyRevisionEvaluator struct {
 func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluator, error) {
 	j := &policyRevisionEvaluator{
 		Evaluator:            proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions},
-		clientAndDestination: s.Options, unknowns: map[string]*manifest.Unknown{},
+		clientAndDestination: s.Options, unknowns: map[string]*manifest.Unknown{}, findsBypasses: o.FindBypasses,
 	}
 	clients := []string{""}
 	for _, group := range o.Clients {
@@ -63,6 +65,18 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 			j.addPlan(&key, j.plans[len(j.plans)-1], policies)
 		}
 	}
+	j.clientAndDestination.Anonymous = true
+	options = j.clientAndDestination
+	for _, options.Port = range ports {
+		plan, err := j.PossibleProxyPaths(options)
+		if err != nil {
+			return nil, err
+		}
+		if plan.RejectsPlaintext() {
+			j.rejectsPlaintext = true
+			j.addPlan(&key, plan.For(nil), policies)
+		}
+	}
 	j.key = key.String()
 	for _, i := range slices.Sorted(maps.Keys(policies)) {
 		j.enforcedPolicies = append(j.enforcedPolicies, s.Manifests.Policies[i].Policy)
@@ -83,6 +97,9 @@ func (j *policyRevisionEvaluator) addPlan(key io.Writer, plan *proxypath.Possibl
 		fmt.Fprint(key, w.AppliesWhenText != "")
 		for _, r := range w.Rules {
 			fmt.Fprint(key, " rule ", slices.Index(plan.Rules, r))
+		}
+		if j.findsBypasses && j.bypassedWaypoint(plan.Destination, &w) != nil {
+			fmt.Fprint(key, " to ", w.Backend, w.BackendPort)
 		}
 		for _, u := range w.Unknowns {
 			j.unknowns[u.Key()] = u.Unknown
@@ -184,18 +201,19 @@ func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 }
 
 // cloneWithPolicyReplaced returns a copy of the evaluator j that uses another
-// version of one policy. The edit e names the policy, and other holds the
-// manifests with the version to use. If those manifests do not contain the
+// version of one policy. The edit e names the policy, and other
+// holds the policies with the version to use. If other does not contain the
 // policy, the copy evaluates requests without it.
-func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(e *PolicyEdit, other *manifest.Set) *policyRevisionEvaluator {
+func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(
+	e *PolicyEdit, other []istio.Policy,
+) *policyRevisionEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
-			policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool {
-				return p.Namespace == e.Namespace && p.Name == e.Name
-			})
-			if p := other.Policy(e.Namespace, e.Name); p != nil {
-				policies = append(policies, p.Policy)
+			isEdited := func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name }
+			policies = slices.DeleteFunc(slices.Clone(policies), isEdited)
+			if i := slices.IndexFunc(other, isEdited); i >= 0 {
+				policies = append(policies, other[i])
 			}
 			return policies
 		}}
@@ -209,15 +227,18 @@ func (j *policyRevisionEvaluator) authorizeRequest(q *query.Query) AuthzOutcome 
 		return AuthzOutcome{}
 	}
 	decision, decider := result.PolicyDecision()
+	if decision == proxypath.DependsOnProxyPath {
+		return AuthzOutcome{Decision: DependsOnProxyPath, DecidedBy: result.DescribeOutcomes()}
+	}
+	return outcomeOf(decision, decider)
+}
+
+// outcomeOf describes a definite decision. decider is nil if no proxy made it.
+func outcomeOf(decision proxypath.AuthzDecision, decider *proxypath.ProxyResult) AuthzOutcome {
 	out := AuthzOutcome{
 		Decision: map[proxypath.AuthzDecision]string{
 			proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: DelegatedToProvider,
-			proxypath.DependsOnProxyPath: DependsOnProxyPath,
 		}[decision],
-	}
-	if decision == proxypath.DependsOnProxyPath {
-		out.DecidedBy = result.DescribeOutcomes()
-		return out
 	}
 	if decider == nil {
 		out.DecidedBy = "no policy applies"

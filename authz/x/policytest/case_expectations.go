@@ -41,7 +41,10 @@ type Case struct {
 	// [MeshUnderTest.TargetOptions] selects the target.
 	TargetName string
 	Query      query.Query
-	Expect     Expectation
+	// Anonymous is true if the client is "nobody", which cannot use mutual TLS. A
+	// case that names no client stands for an unspecified client in the mesh.
+	Anonymous bool
+	Expect    Expectation
 }
 
 // Location returns the position of the case as file:line.

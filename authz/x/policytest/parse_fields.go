@@ -67,8 +67,9 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *req
 		})
 	default:
 		text := p.parseString(n, at)
+		anonymous := key == "source" && text == "nobody"
 		switch {
-		case key == "source" && text == "nobody":
+		case anonymous:
 			text = ""
 		case key == "path" && !strings.HasPrefix(text, "/") && text != "*":
 			p.addError(n, at, "invalid path %q: must start with a slash", text)
@@ -80,6 +81,7 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *req
 				"host":   &c.Query.Host,
 				"scheme": &c.Query.Scheme, "sni": &c.Query.ServerName,
 			}[key] = text
+			c.Anonymous = c.Anonymous && key != "source" || anonymous
 		})
 	}
 }

@@ -60,6 +60,7 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	c.Query.ClientIdentity = r.Manifests.ExpandClient(c.Query.ClientIdentity, r.TargetOptions.TrustDomains)
 	o := CaseOutcome{Case: c}
 	options := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
+	options.Anonymous = c.Anonymous
 	if c.TargetName != "" {
 		options.TargetName = c.TargetName
 	}

@@ -242,6 +242,8 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 	}
 	var groups []group
 	uncertain := false
+	f = f.when("")
+	f.reachesBackend = true
 	for i := range cases {
 		c := &cases[i]
 		modes := f.possibleDataplaneModes(c, len(precedingProxies) > 0)
@@ -251,6 +253,10 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 			transports := f.possibleInboundConnectionModes(&p)
 			uncertain = uncertain || len(transports) > 1
 			for _, t := range transports {
+				p := p
+				if t.rejectionReason != "" {
+					p.PrecedingWaypointIdentity = "" // only the client itself sends plaintext
+				}
 				p.ReceivesPlaintext, p.RejectionReason = t.plaintext, t.rejectionReason
 				w := ProxySequence{
 					AppliesWhenText: c.unconfirmedPodsWarning, Proxies: slices.Clone(precedingProxies),

@@ -44,6 +44,7 @@ type proxyChainCacheKey struct {
 	port                     uint16
 	tcp, skipTargetNameCheck bool
 	clientsHaveSidecars      bool
+	anonymous                bool
 	defaultPodMode           istio.Mode
 }
 
@@ -175,7 +176,7 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 // [FindPossiblePaths], but caches its results for later calls.
 func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
 	client := o.ClientIdentity
-	o.ClientIdentity = ""
+	o.ClientIdentity, o.Anonymous = "", o.Anonymous && client == ""
 	plan, err := j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName}, o)
 	if err != nil || client == "" {
 		return plan, err
@@ -208,7 +209,7 @@ func (j *Evaluator) findPathsWithCache(
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipTargetNameCheck,
 		o.DefaultPodMode
-	key.clientsHaveSidecars = o.ClientsHaveSidecars
+	key.clientsHaveSidecars, key.anonymous = o.ClientsHaveSidecars, o.Anonymous
 	if plan := j.possiblePathsCache[key]; plan != nil {
 		return plan, nil
 	}

@@ -28,6 +28,7 @@ type pathFinder struct {
 	unknowns           []Unknown
 	backend            istio.Object // the Service or workload whose pods receive the request
 	port               uint16       // of backend
+	reachesBackend     bool         // no route has responded or left the mesh
 	subset             map[string]string
 	// warningThatWaypointWasGuessed is a pending note that the waypoint's name
 	// was guessed. It is added to the plan only if a later proxy checks the
@@ -39,6 +40,7 @@ type pathFinder struct {
 // to the destination that o describes. If the destination is ambiguous or
 // unknown, the error lists the options or suggests a similar name.
 func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
+	o.Anonymous = o.Anonymous && o.ClientIdentity == ""
 	f := &pathFinder{
 		ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossibleProxyChains{DestinationPort: o.Port},
 	}
@@ -158,6 +160,9 @@ func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
 		}
 	}
 	w.AppliesWhenText, w.Rules, w.Routing = g.condition, f.rules, cmp.Or(w.Routing, f.routing)
+	if len(f.rules) > 0 && f.reachesBackend {
+		w.Backend, w.BackendPort = f.backend, f.port
+	}
 	w.Unknowns = slices.Concat(g.unknowns, w.Unknowns)
 	f.out.paths = append(f.out.paths, w)
 }

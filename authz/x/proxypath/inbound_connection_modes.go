@@ -58,19 +58,24 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 			appliesWhenText: sidecarBypassConditionText + " (" + annotation + ")", bypassesSidecar: true,
 		})
 	}
-	if p.PrecedingWaypointIdentity != "" { // A waypoint always uses mutual TLS.
+	// A waypoint always uses mutual TLS, but a client without an identity cannot
+	// use a waypoint to get past that requirement.
+	behindWaypoint := p.PrecedingWaypointIdentity != ""
+	if behindWaypoint && (!f.Anonymous || len(f.rules) > 0) {
 		return []inboundConnectionMode{{}}
 	}
-	plaintext := f.clientConnectsWithoutMTLS(p)
+	plaintext := !behindWaypoint && f.clientConnectsWithoutMTLS(p)
 	for _, m := range f.manifests.MTLSModes(w, p.Port) {
 		t := inboundConnectionMode{appliesWhenText: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
 			f.foundPaths.MayRequireMTLS = true
-			if plaintext {
+			if plaintext || f.Anonymous {
+				t.plaintext = true
 				t.rejectionReason = m.PeerAuthenticationName +
 					" requires mutual TLS, so the plaintext connection is closed"
 			}
+		case behindWaypoint:
 		case m.Mode == manifest.MTLSDisable && sidecar && !f.client.keepsIdentity: // HBONE ignores DISABLE.
 			t.plaintext = true
 			f.addNote("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
@@ -86,6 +91,19 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 		all[0].appliesWhenText = ""
 	}
 	return all
+}
+
+// mayRejectClient reports whether the client has no identity and some of the
+// destination's pods may require mutual TLS.
+func (f *pathFinder) mayRejectClient() bool {
+	return f.Anonymous && slices.ContainsFunc(f.servicePods(), func(c possibleDestinationPods) bool {
+		return slices.ContainsFunc(f.possibleDataplaneModes(&c, true), func(mode istio.Mode) bool {
+			p, _ := f.findInboundProxyOfPods(&c, mode, nil)
+			return p.Target.Workload != nil && p.Enforcer != istio.ByGateway &&
+				slices.ContainsFunc(f.manifests.MTLSModes(p.Target.Workload, p.Port),
+					func(m manifest.MTLSSetting) bool { return m.Mode == manifest.MTLSStrict })
+		})
+	})
 }
 
 // clientConnectsWithoutMTLS reports whether the client connects to a pod

@@ -28,6 +28,7 @@ package proxypath
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -49,6 +50,9 @@ type ClientAndDestinationOptions struct {
 	// ClientIdentity is the client's identity, with or without the spiffe://
 	// prefix. It is empty for a client that is only known to be in the mesh.
 	ClientIdentity string
+	// Anonymous makes an empty ClientIdentity mean a client that has no identity.
+	// Pods that require mutual TLS reject it, even if they have a waypoint.
+	Anonymous bool
 	// DefaultPodMode is the data plane mode of pods for which the input does
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
@@ -94,6 +98,14 @@ type PossibleProxyChains struct {
 	uncertain bool    // the input leaves something unspecified
 }
 
+// RejectsPlaintext reports whether a proxy on some path closes the connection
+// because it lacks mutual TLS.
+func (p *PossibleProxyChains) RejectsPlaintext() bool {
+	return slices.ContainsFunc(p.Paths, func(w ProxySequence) bool {
+		return slices.ContainsFunc(w.Proxies, func(p Proxy) bool { return p.RejectionReason != "" })
+	})
+}
+
 // A ProxySequence is the sequence of proxies that evaluate a request. It has no
 // proxies if no policy is enforced.
 type ProxySequence struct {
@@ -106,6 +118,10 @@ type ProxySequence struct {
 	// Routing says where the request goes, if a route diverts it from the
 	// destination's pods.
 	Routing string
+	// Backend is the Service that a route sends the request to, and BackendPort
+	// its port. Backend is the zero value if no route does.
+	Backend     istio.Object
+	BackendPort uint16
 	// Unknowns lists the objects on the path whose effect is not predicted.
 	Unknowns []Unknown
 }

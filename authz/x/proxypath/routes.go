@@ -135,6 +135,10 @@ func (f *pathFinder) backendsOf(rule *mesh.Rule) []mesh.Backend {
 // requests to the pods that receive them. That proxy is the waypoint in before,
 // or else the client's sidecar.
 func (f *pathFinder) routeInMesh(before []Proxy) {
+	if f.mayRejectClient() { // no route helps a client that connects to the pods
+		f.addPathsToPods(before, f.servicePods())
+		return
+	}
 	f.addUnknowns(len(before), f.manifests.UnknownsFor(manifest.AtRouter, f.foundPaths.Destination))
 	f.subset = nil
 	table := f.meshTable(before)

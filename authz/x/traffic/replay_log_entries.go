@@ -117,6 +117,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	}
 	q := p.requestAsSentByClient(e, options.TargetName)
 	options.TCP = q.IsTCPConnection
+	// Only ztunnel's log proves plaintext. Other logs and metrics can lack the
+	// identity of a client that has one.
+	options.Anonymous = e.loggedByDestinationProxy && e.protocolUnknown && e.RequestCount == 0
 	j := p.getEvaluatorForLoggedAttributes(e.AttributesPresentInLog)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {

@@ -16,6 +16,11 @@ const (
 	nonMatchingValue          = "other"
 )
 
+// Stranger returns an identity in trustDomain that no policy is likely to name.
+func Stranger(trustDomain string) string {
+	return spiffeIdentity{trustDomain, nonMatchingName, nonMatchingServiceAccount}.String()
+}
+
 // candidateValues returns the values that test requests should try for the
 // request attribute d, with the simplest first. They are derived from the
 // values in the given policy constraints. Constraints on other attributes are

@@ -139,9 +139,7 @@ func (s *requestGenerator) setDefaults() {
 	for _, d := range s.attributesTestedByRules {
 		switch {
 		case d.Kind == dnf.Source && q.ClientIdentity == "":
-			q.ClientIdentity = spiffeIdentity{
-				s.primaryTrustDomain(), nonMatchingName, nonMatchingServiceAccount,
-			}.String()
+			q.ClientIdentity = Stranger(s.primaryTrustDomain())
 		case d.Kind == dnf.Host && q.Host == "":
 			q.Host = nonMatchingName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:

@@ -57,6 +57,8 @@ type diffCommandRunner struct {
 	// between the two sides or that could hide the effect of a change.
 	unevaluatedInputFiles unevaluatedManifestFiles
 	clients               [][]string // see policydiff.Options
+	// oldNames maps the name of each renamed target to its name in the old input.
+	oldNames map[string]string
 	// unknownMessages describes the unknown objects on the changed paths.
 	unknownMessages []string
 }
@@ -285,9 +287,10 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 	case "json":
 		err = encodeJSON(&b, struct {
 			Differences  []*changedDecisionsForServices `json:"differences"`
+			OldNames     map[string]string              `json:"oldNames,omitempty"`
 			NotCompared  []string                       `json:"notCompared"`
 			SkippedInput unevaluatedManifestFiles       `json:"skippedInput,omitempty"`
-		}{found, r.describeInputMissingFromDiff(), r.unevaluatedInputFiles})
+		}{found, r.oldNames, r.describeInputMissingFromDiff(), r.unevaluatedInputFiles})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
@@ -421,6 +424,8 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 		return nil, err
 	}
 	r.clients = policydiff.GroupClients(r.oldAndNewManifests[0], r.oldAndNewManifests[1], r.podDataplaneMode)
+	r.findRenames()
+	targets = r.withNewNames(targets)
 	all := slices.Concat(parallelMap(targets, r.prepareComparisons)...)
 	if r.TargetName == "" {
 		all = append(all, r.furtherComparisons(targets)...)
@@ -481,13 +486,14 @@ func (r *diffCommandRunner) prepareComparisons(target string) (out []comparison)
 		i := max(slices.IndexFunc(all, func(t policydiff.Traffic) bool { return t.TCP }), 0)
 		all = []policydiff.Traffic{{TCP: true, Options: all[i].Options}}
 	}
+	names := [2]string{cmp.Or(r.oldNames[target], target), target}
 	for _, t := range all {
 		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
-		c.MaxRequests, c.Clients = r.maxRequestsPerTarget, r.clients
+		c.MaxRequests, c.Clients, c.FindBypasses = r.maxRequestsPerTarget, r.clients, true
 		for i, set := range r.oldAndNewManifests {
 			c.sides[i] = policydiff.PolicyRevision{
 				Manifests: set, PathOptions: r.oldAndNewPathNormalization[i],
-				Options: r.proxyPathOptions(target, t.TCP),
+				Options: r.proxyPathOptions(names[i], t.TCP),
 			}
 			c.sides[i].Options.SkipTargetNameCheck = true
 		}
@@ -517,13 +523,14 @@ func (r *diffCommandRunner) furtherComparisons(targets []string) []comparison {
 	var names []string
 	for _, set := range r.oldAndNewManifests {
 		for _, o := range policydiff.Destinations(set) {
-			if _, found := slices.BinarySearch(targets, manifest.ObjectName(o)); !found {
-				names = append(names, manifest.ObjectName(o))
-			}
+			names = append(names, manifest.ObjectName(o))
 		}
 	}
-	slices.Sort(names)
-	all := slices.Concat(parallelMap(slices.Compact(names), r.prepareComparisons)...)
+	names = slices.DeleteFunc(r.withNewNames(names), func(name string) bool {
+		_, found := slices.BinarySearch(targets, name)
+		return found
+	})
+	all := slices.Concat(parallelMap(names, r.prepareComparisons)...)
 	for i := range all {
 		all[i].secondary = true
 	}

@@ -52,25 +52,12 @@ func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisions
 	}{{"Gains access", gains}, {"Loses access", losses}, {"Extension provider changes", others}} {
 		writeChangeTable(w, part.title, part.rows)
 	}
-	effect := map[string]bool{}
-	var order []string
-	for _, d := range found {
-		for _, e := range d.PolicyEdits {
-			line := fmt.Sprintf("%s was %s", markdownCode(e.Namespace+"/"+e.Name), e.ChangeType)
-			if _, known := effect[line]; !known {
-				order = append(order, line)
-			}
-			effect[line] = effect[line] || e.AffectsAuthzDecisions
-		}
-	}
+	edits := r.describeEdits(found, markdownCode)
 	notCompared := r.describeInputMissingFromDiff()
-	if len(order)+len(notCompared) > 0 {
+	if len(edits)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}
-	for _, line := range order {
-		if !effect[line] {
-			line += ", but the search found no request whose decision changes as a result"
-		}
+	for _, line := range edits {
 		fmt.Fprintf(w, "* %s\n", line)
 	}
 	for _, line := range notCompared {

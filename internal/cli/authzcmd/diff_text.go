@@ -14,8 +14,6 @@ import (
 
 func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForServices) {
 	changes, requests, truncated := 0, 0, false
-	edits := map[string]bool{} // true if the edit affects any target
-	var order []string
 	for _, d := range found {
 		if len(d.Changes) > 0 {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
@@ -26,22 +24,11 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.CheckCommandLines[i]))
 		}
-		for _, e := range d.PolicyEdits {
-			description := fmt.Sprintf("%s/%s was %s", e.Namespace, e.Name, e.ChangeType)
-			if _, known := edits[description]; !known {
-				order = append(order, description)
-			}
-			edits[description] = edits[description] || e.AffectsAuthzDecisions
-		}
 		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.RequestCount,
 			truncated || d.Coverage.SearchLimitReached
 	}
-	for _, description := range order {
-		if edits[description] {
-			fmt.Fprintln(w, description)
-		} else {
-			fmt.Fprintf(w, "%s, but the search found no request whose decision changes as a result\n", description)
-		}
+	for _, description := range r.describeEdits(found, lint.EscapeControlChars) {
+		fmt.Fprintln(w, description)
 	}
 	notCompared := r.describeInputMissingFromDiff()
 	for _, description := range notCompared {

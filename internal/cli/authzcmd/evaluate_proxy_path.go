@@ -53,6 +53,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	}
 	options := proxypath.ClientAndDestinationOptions{
 		TargetOptions: q.TargetOptions, Port: q.Port, ClientIdentity: q.ClientIdentity, DefaultPodMode: pods,
+		Anonymous: !q.fromGateway,
 	}
 	options.TCP = options.TCP || q.Query.IsTCPConnection
 	judge := proxypath.Evaluator{Manifests: q.manifests}
@@ -108,6 +109,10 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	}
 	decision, _ := evaluation.PolicyDecision()
 	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
+	if q.ClientIdentity == "" && plan.RejectsPlaintext() {
+		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
+			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
+	}
 	for _, w := range plan.Paths {
 		if w.Routing != "" {
 			out.Notes = appendUnique(out.Notes, []string{w.Routing})
@@ -138,7 +143,7 @@ func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destinat
 			continue
 		}
 		rewrittenRun := *q
-		rewrittenRun.Query = rule.Apply(q.Query)
+		rewrittenRun.Query, rewrittenRun.fromGateway = rule.Apply(q.Query), true
 		host, path := rewrittenRun.Host, rewrittenRun.Path
 		if host == q.Host && path == q.Path {
 			continue

@@ -33,6 +33,8 @@ type checkCmdState struct {
 	userLimitedRulesShown bool
 	manifests             *manifest.Set
 	authzContext          *proxyAuthzConfig
+	// fromGateway is true if the client is a gateway whose identity is unknown.
+	fromGateway bool
 }
 
 func (q *checkCmdState) register(c *cobra.Command) {

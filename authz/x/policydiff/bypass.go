@@ -1,0 +1,129 @@
+package policydiff
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A waypoint enforces the policies of the Service that the client called, and a
+// gateway bypasses waypoints. A route can therefore deliver a request that the
+// policies of its backend deny. Such a request may be allowed on both sides, so
+// its decision does not show the change.
+
+// bypassedWaypoint returns the waypoint of the Service that a route on w leads
+// to, if w skips that Service's policies. Otherwise it returns nil.
+func (j *policyRevisionEvaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
+	passesWaypoint := len(w.Proxies) > 0 && w.Proxies[0].Enforcer == istio.ByWaypoint
+	switch {
+	case w.Backend.Name == "":
+		return nil
+	case passesWaypoint && (w.Backend == called || isSubset(j.Manifests, w.Backend, called)):
+		return nil
+	case !passesWaypoint && !isAtGateway(w.Rules[0]):
+		return nil // a sidecar bypasses the waypoint without a route too
+	}
+	o := j.clientAndDestination
+	o.TargetName, o.Port, o.Waypoint, o.Anonymous = manifest.ObjectName(w.Backend), w.BackendPort, "", false
+	plan, err := j.PossibleProxyPaths(o)
+	if err != nil {
+		return nil // the backend's own comparison reports the error
+	}
+	for _, own := range plan.Paths {
+		if len(own.Proxies) > 0 && own.Proxies[0].Enforcer == istio.ByWaypoint {
+			return &own.Proxies[0]
+		}
+	}
+	return nil
+}
+
+// isSubset reports whether the Service of selects all pods of the Service part,
+// as it does for a Service that stands for one version.
+func isSubset(set *manifest.Set, part, of istio.Object) bool {
+	a, b := set.Service(part), set.Service(of)
+	return a != nil && b != nil && a.Namespace == b.Namespace && len(b.Selector) > 0 &&
+		mesh.Selects(b.Selector, a.Selector)
+}
+
+// bypassedPolicies returns the policies that some route skips.
+func (j *policyRevisionEvaluator) bypassedPolicies() []istio.Policy {
+	var out []istio.Policy
+	seen := map[*proxypath.Proxy]bool{nil: true}
+	for _, plan := range j.plans {
+		for i := range plan.Paths {
+			p := j.bypassedWaypoint(plan.Destination, &plan.Paths[i])
+			if seen[p] {
+				continue
+			}
+			seen[p] = true
+			for _, policy := range j.Manifests.PoliciesFor(&p.Target.Target) {
+				if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) && !containsPolicy(out, &policy) {
+					out = append(out, policy)
+				}
+			}
+		}
+	}
+	return out
+}
+
+func containsPolicy(all []istio.Policy, p *istio.Policy) bool {
+	return slices.ContainsFunc(all, func(o istio.Policy) bool { return o.Namespace == p.Namespace && o.Name == p.Name })
+}
+
+// A delivery is an allowed request that a route sends past a waypoint.
+type delivery struct {
+	path     *proxypath.ProxySequence
+	waypoint *proxypath.Proxy
+	request  query.Query // as the backend receives it
+}
+
+func (j *policyRevisionEvaluator) deliveries(q *query.Query) []delivery {
+	result, err := j.Evaluate(j.clientAndDestination, q)
+	if err != nil {
+		j.err = err
+		return nil
+	}
+	var out []delivery
+	for i := range result.Paths {
+		d := delivery{path: &result.Paths[i], request: *q}
+		decider := proxypath.ResultOfDecidingProxy(result.ProxyResultsForEachPath[i])
+		if decider != nil && decider.Decision() == proxypath.Deny {
+			continue
+		}
+		if d.waypoint = j.bypassedWaypoint(result.Destination, d.path); d.waypoint == nil {
+			continue
+		}
+		for _, rule := range d.path.Rules {
+			d.request = rule.Apply(d.request)
+		}
+		out = append(out, d)
+	}
+	return out
+}
+
+// describeNewBypass returns how q reaches a Service that would deny it, or "" if
+// it does not, or if it did so before.
+func describeNewBypass(q *query.Query, was, is *policyRevisionEvaluator) string {
+	for _, d := range is.deliveries(q) {
+		result, err := is.EvaluateAt(d.waypoint, d.request)
+		if err != nil {
+			is.err = err
+			return ""
+		}
+		isSame := func(o delivery) bool {
+			return o.request.String() == d.request.String() && (o.path.Backend == d.path.Backend ||
+				is.Manifests.Service(o.path.Backend) == nil && was.Manifests.Service(d.path.Backend) == nil) // renamed
+		}
+		if result.Decision() == proxypath.Deny && !slices.ContainsFunc(was.deliveries(q), isSame) {
+			return fmt.Sprintf("%s sends it to %s, whose policies would deny it (%s) but do not apply on this path",
+				d.path.Rules[len(d.path.Rules)-1].Route, manifest.ObjectName(d.path.Backend),
+				outcomeOf(proxypath.Deny, &result).DecidedBy)
+		}
+	}
+	return ""
+}

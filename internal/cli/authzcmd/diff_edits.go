@@ -1,0 +1,78 @@
+package authzcmd
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+)
+
+// findRenames sets r.oldNames.
+func (r *diffCommandRunner) findRenames() {
+	r.oldNames = map[string]string{}
+	for is, was := range policydiff.Renames(r.oldAndNewManifests[0], r.oldAndNewManifests[1]) {
+		r.oldNames[manifest.ObjectName(is)] = manifest.ObjectName(was)
+	}
+}
+
+// withNewNames returns the sorted set of targets, in which those that were
+// renamed have their new names.
+func (r *diffCommandRunner) withNewNames(targets []string) []string {
+	newNames := map[string][]string{}
+	for is, was := range r.oldNames {
+		newNames[was] = append(newNames[was], is)
+		newNames[is] = []string{is}
+	}
+	var out []string
+	for _, name := range targets {
+		if names := newNames[manifest.ObjectName(r.parseTarget(name))]; names != nil {
+			out = append(out, names...)
+		} else {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// describeEdits returns a line for each edited policy, and for each renamed
+// target whose decisions change. It formats names with quote.
+func (r *diffCommandRunner) describeEdits(found []*changedDecisionsForServices, quote func(string) string) []string {
+	var renames, edits []string
+	effect := map[string]bool{} // true if the edit affects any target
+	targets := map[string][]string{}
+	for _, d := range found {
+		for _, name := range d.Targets {
+			if old := r.oldNames[name]; old != "" && len(d.Changes) > 0 {
+				renames = appendUnique(renames, []string{quote(name) + " was compared with " + quote(old) +
+					", which it seems to replace"})
+			}
+		}
+		for _, e := range d.PolicyEdits {
+			verb := "was " + e.ChangeType
+			if e.AttachmentOnly {
+				verb = map[string]string{"added": "starts to apply to", "removed": "stops applying to"}[e.ChangeType]
+			}
+			line := quote(e.Namespace+"/"+e.Name) + " " + verb
+			if _, known := effect[line]; !known {
+				edits = append(edits, line)
+			}
+			effect[line] = effect[line] || e.AffectsAuthzDecisions
+			if e.AttachmentOnly {
+				targets[line] = append(targets[line], d.Targets...)
+			}
+		}
+	}
+	for i, line := range edits {
+		if names := slices.Compact(slices.Sorted(slices.Values(targets[line]))); len(names) == 1 {
+			edits[i] += " " + quote(names[0])
+		} else if len(names) > 1 {
+			edits[i] += fmt.Sprintf(" %s and %d more", quote(names[0]), len(names)-1)
+		}
+		if !effect[line] {
+			edits[i] += ", but the search found no request whose decision changes as a result"
+		}
+	}
+	return append(renames, edits...)
+}
