@@ -40,6 +40,10 @@ func TestCheck(t *testing.T) {
 							result.Because, o)
 					}
 				}
+				if problem := checkWithoutSource(m, r, out, outcomes); problem != "" {
+					requests = requests[i : i+1]
+					return problem
+				}
 				if first && !toolOptions(seed).Unknown {
 					mu.Lock()
 					counts["all"]++
@@ -64,4 +68,27 @@ func TestCheck(t *testing.T) {
 			t.Errorf("no %s denied a request, want a generator that exercises every proxy", proxy)
 		}
 	}
+}
+
+// checkWithoutSource verifies that a client without an identity is rejected for
+// lack of mutual TLS exactly if the client of r is, provided that this client is
+// outside the mesh. withSource is the output of check for r.
+func checkWithoutSource(m Mesh, r Request, withSource string, outcomes []Outcome) string {
+	client := m.Find(r.Client)
+	p := pod{labels: stringMap(client.Get("spec.template.metadata.labels"))}
+	p.enroll(stringMap(m.Find("Namespace//" + client.Namespace()).Get("metadata.labels")))
+	if client.Kind() != "Deployment" || p.kind == ambientPod || p.kind == sidecarPod {
+		return ""
+	}
+	r.Identity = ""
+	out, code := runAuthz(m.YAML(), append([]string{"check", "-f", "-", "-o", "json"}, r.Flags()...)...)
+	const reason = "requires mutual TLS"
+	allowed := slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Decision == Allow })
+	var result struct{ Because string }
+	if err := json.Unmarshal([]byte(out), &result); err != nil ||
+		code == 0 && strings.Contains(withSource, reason) ||
+		code == 1 && allowed && strings.Contains(result.Because, reason) {
+		return fmt.Sprintf("check %v = %s, but the outcomes of a plaintext client are %v", r, out, outcomes)
+	}
+	return ""
 }

@@ -16,6 +16,9 @@ type Options struct {
 	Unknown bool
 	// Rare adds objects with uncommon features, such as wildcard hosts.
 	Rare bool
+	// Combination adds objects that change decisions only together, such as a
+	// rewrite and a policy for the new path.
+	Combination bool
 }
 
 // meshConfig defines the provider of CUSTOM policies, which allows everything. It
@@ -46,6 +49,9 @@ func Generate(seed uint64, o Options) Mesh {
 	}
 	for i := 0; o.Rare && i < 2; i++ {
 		g.addRare()
+	}
+	if o.Combination {
+		g.addCombination()
 	}
 	if o.Unknown {
 		g.addUnknown()
