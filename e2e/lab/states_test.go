@@ -40,12 +40,18 @@ move() { waypoint "$@" --service-account default -n states --yes; }
 GET='rules: [{to: [{operation: {methods: [GET]}}]}]'
 SA=cluster.local/ns/states/sa
 ALL='{"from":"All"}'
+canary() {
+	k annotate service cart --overwrite istio.io/use-waypoint-canary-weight=$1
+	k label service cart istio.io/use-waypoint-canary=second
+}
+declare_port() { k patch service cart -p '{"spec":{"ports":[{"port":80,"name":"'$1'"}]}}'; }
 read_only() { policy read "$(on Service cart), $GET"; }
 reset() {
 	k delete authorizationpolicy,wasmplugin,service -l state=extra
 	kubectl label namespace states --overwrite istio.io/dataplane-mode=ambient istio.io/use-waypoint=waypoint \
 		istio.io/use-waypoint-namespace-
 	k label service cart istio.io/use-waypoint- istio.io/use-waypoint-canary-
+	k annotate service cart istio.io/use-waypoint-canary-weight-
 }
 `
 
@@ -104,6 +110,7 @@ type meshState struct {
 	command       string // defaults to status
 	exit          int
 	output        string
+	canary        bool // needs Istio 1.31; see testCommandsOnRelease
 	headless      bool // the client calls a pod's address
 	outsideMesh   bool // so does a client without ztunnel, after kube-proxy
 }
@@ -115,7 +122,7 @@ const (
 )
 
 // statusStates holds the states in which status must exit with 0 exactly if the
-// client gets what the policies ask for.
+// client gets what the policies specify.
 var statusStates = []meshState{
 	{quick: true,
 		name: "policy on the Service", setup: "read_only", before: enforced, output: "is healthy"},
@@ -137,7 +144,11 @@ var statusStates = []meshState{
 		setup: `read_only; ANNOTATIONS='istio.io/dry-run: "true"' policy try "$(on Service cart), action: DENY, $GET"`},
 	{name: "enforced after a dry run", before: enforced,
 		setup: `ANNOTATIONS='istio.io/dry-run: "true"' read_only; k annotate authorizationpolicy read istio.io/dry-run-`},
-	{name: "canary", setup: "read_only; move canary 50% --name second --verify 0", before: enforced,
+	{name: "pods deny all but the waypoint", before: enforced,
+		setup: `read_only; pods DENY "notPrincipals: [$SA/waypoint]"`},
+	{name: "canary with a policy for each waypoint", canary: true, before: enforced, output: "decide alike",
+		setup: `policy read "$(on Gateway waypoint), $GET"; policy copy "$(on Gateway second), $GET"; canary 50`},
+	{name: "canary", canary: true, setup: "read_only; move canary 50% --name second --verify 0", before: enforced,
 		command: "waypoint status -n states second", output: "sends 50%"},
 	{quick: true,
 		name: "user of one namespace", setup: "read_only", before: enforced,
@@ -175,6 +186,17 @@ var statusStates = []meshState{
 		setup: `policy read "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}, $GET"`},
 	{name: "pods deny a client that they cannot see", setup: `pods DENY "principals: [$SA/client]"`, before: unenforced,
 		exit: 1, output: "can still connect"},
+	{name: "the same beside a policy of the waypoint", before: unenforced, exit: 1, output: "can still connect",
+		setup: `policy all "$(on Service cart), rules: [{}]"; pods DENY "principals: [$SA/client]"`},
+	{quick: true,
+		name: "canary without the policy", canary: true, before: unenforced, exit: 1, output: "decide differently",
+		setup: `policy read "$(on Gateway waypoint), $GET"; canary 50`},
+	{name: "policy only on the canary", canary: true, before: unenforced, exit: 1, output: "decide differently",
+		setup: `policy read "$(on Gateway second), $GET"; canary 50`, command: "waypoint status -n states second"},
+	{name: "policy left on the old waypoint", before: unenforced, exit: 1, output: "allows POST",
+		setup: `policy read "$(on Gateway waypoint), $GET"; k label service cart istio.io/use-waypoint=second`},
+	{name: "HTTP policy on a TCP port", setup: "read_only; declare_port tcp", undo: "declare_port http", before: "0 0",
+		exit: 1, output: "closed to every client"},
 	{name: "headless Service", setup: `service peers ', clusterIP: None'; policy read "$(on Service peers), $GET"`,
 		headless: true, before: unenforced, exit: 1, output: "is headless"},
 	{quick: true,
@@ -197,7 +219,7 @@ var statusStates = []meshState{
 }
 
 // commandStates holds the states in which a command may exit with 0 only if the
-// client then gets what the policies ask for.
+// client then gets what the policies specify.
 var commandStates = []meshState{
 	{quick: true,
 		name: "move with a policy on the Gateway", setup: `policy read "$(on Gateway waypoint), $GET"`, before: enforced,
@@ -213,6 +235,9 @@ var commandStates = []meshState{
 		command: "move canary 100% --name second --force", exit: 255, output: "The labels were restored"},
 	{name: "rollback from an outage", before: outage, after: enforced, command: "move canary 0% --name second",
 		setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"; k label service cart istio.io/use-waypoint=second`},
+	{name: "move that restores a policy", canary: true, before: unenforced, after: enforced, output: `"intended"`,
+		setup:   `policy read "$(on Gateway waypoint), $GET"; canary 50`,
+		command: "move canary 100% --name second --verify 0 -o json"},
 	{name: "first waypoint", setup: "read_only; use none", before: unenforced, after: enforced,
 		command: "move canary 100% --name second --verify 0 -o json", output: `"intended"`},
 	{name: "first waypoint hides a denied client", setup: `pods DENY "principals: [$SA/client]"; use none`, before: "0 0",
@@ -240,8 +265,7 @@ func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
 	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		// A release before 1.31 has no canaries; see testCommandsOnRelease.
-		if state.name == "canary" && s.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
+		if state.canary && s.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
 			continue
 		}
 		t.Run(state.name, func(t *testing.T) {

@@ -20,7 +20,7 @@ func statusCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status [GATEWAY]",
 		Short: "Check that a waypoint works",
-		Long: `Check that a waypoint does what your labels and policies ask for. GATEWAY defaults
+		Long: `Check that a waypoint works as your labels and policies specify. GATEWAY defaults
 to the namespace's only waypoint, to the shared waypoint that the namespace uses,
 or to "waypoint". The checks cover every namespace that uses the waypoint:
 
@@ -39,8 +39,10 @@ or to "waypoint". The checks cover every namespace that uses the waypoint:
   failures       no requests are failing because of the waypoint
   traffic        the replicas have handled requests (only a warning)
   policy         every policy has a target and is in each replica's
-                 configuration, the pods admit the waypoint, and no EnvoyFilter
-                 is skipped because of its proxyVersion
+                 configuration, the pods admit the waypoint, a canary decides as
+                 its primary does, the waypoint hides no client that the pods
+                 deny, no rule with HTTP attributes closes a TCP port, and no
+                 EnvoyFilter is skipped because of its proxyVersion
 
 Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. A
 check that could not run is a warning that says "not checked", and the summary

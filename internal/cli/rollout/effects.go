@@ -45,6 +45,9 @@ type comparison struct {
 	done           map[[2]*manifest.Set]bool
 	changesGateway bool                          // the plan deletes the waypoint or changes its traffic type
 	reports        map[string]*policydiff.Report // by fingerprint
+	// primary is today's model with the other waypoint of each Service for which
+	// the waypoint is a canary.
+	primary *manifest.Set
 }
 
 // Effects compares the decisions of today with those at each point at which the
@@ -114,6 +117,7 @@ func (c *comparison) compareStates(before, after objectSet) error {
 			models[i][j] = c.models[string(view)]
 		}
 	}
+	c.primary = models[0][0]
 	for j := range 2 {
 		pair := [2]*manifest.Set{models[0][j], models[1][j]}
 		if pair[0] == pair[1] || c.done[pair] {
@@ -127,8 +131,8 @@ func (c *comparison) compareStates(before, after objectSet) error {
 	// A new weight changes neither view, but moves requests from one to the other.
 	for _, d := range policydiff.Destinations(models[0][0]) {
 		key := objectKey(d.Kind, d.Namespace, d.Name)
-		was, from := c.cluster.canaryOf(before[key])
-		is, to := c.cluster.canaryOf(after[key])
+		was, from := c.cluster.canaryOf(before, key)
+		is, to := c.cluster.canaryOf(after, key)
 		if was != c.waypoint || is != c.waypoint || from == to {
 			continue
 		}
@@ -213,14 +217,7 @@ func (c *comparison) comparePaths(d istio.Object, was, is policydiff.PolicyRevis
 		if err != nil {
 			return err
 		}
-		waypoints[i] = waypointOn(paths)
-		for _, path := range paths.Paths {
-			for _, u := range path.Unknowns {
-				if u.Scope == manifest.BeforePolicies || u.Scope == manifest.AfterPolicies {
-					extensions[i] = append(extensions[i], u.Object)
-				}
-			}
-		}
+		waypoints[i], extensions[i] = waypointOn(paths), extensionsOn(paths)
 	}
 	for _, e := range extensions[0] {
 		if !slices.Contains(extensions[1], e) {
@@ -287,7 +284,10 @@ func (c *comparison) classify(
 	var none waypointRef
 	isFirstWaypoint := from.waypoint == none && to.waypoint != none && to.deniedIdentity == ""
 	endsOutage := from.waypoint == c.waypoint && from.deniedIdentity != "" && to.waypoint != none
-	if widens := change.ChangeInPermissiveness() > 0; isFirstWaypoint && !widens || endsOutage && widens {
+	widens := change.ChangeInPermissiveness() > 0
+	// A rollback must not drop a policy that only the canary enforces.
+	mayRepair := from.waypoint == c.waypoint && to.deniedIdentity == "" && (!widens || to.waypoint == c.waypoint)
+	if isFirstWaypoint && !widens || endsOutage && widens || mayRepair && c.matchesPrimary(d, is.Manifests) {
 		addOnce(&c.Intended, "%s", text)
 		return nil
 	}
@@ -301,6 +301,16 @@ func (c *comparison) classify(
 	return nil
 }
 
+// matchesPrimary reports whether the waypoint is a canary for d today, and the
+// model after decides every request to d as the primary waypoint does today.
+func (c *comparison) matchesPrimary(d istio.Object, after *manifest.Set) bool {
+	if w := waypointOf(c.primary, d); w == c.waypoint || w == (waypointRef{}) {
+		return false
+	}
+	change, err := findChange(c.primary, after, d, policydiff.TrafficTo(d, c.primary, after), anyChange)
+	return change == nil && err == nil
+}
+
 func (c *comparison) addFix(d istio.Object, from, to outcome, after *manifest.Set) {
 	var none waypointRef
 	switch {
@@ -309,6 +319,9 @@ func (c *comparison) addFix(d istio.Object, from, to outcome, after *manifest.Se
 	case to.deniedIdentity == "" && from.waypoint == none:
 		addOnce(&c.Fixes, "behind a waypoint, the pods see its identity instead of the client's: copy the rules about "+
 			"clients to a policy whose targetRefs name %s", d)
+	case to.waypoint == from.waypoint:
+		addOnce(&c.Fixes, "the policies that follow the moved traffic to waypoint %s would also apply to %s: name "+
+			"Services in their targetRefs instead of a Gateway", to.waypoint, d)
 	case to.deniedIdentity == "" && from.deniedIdentity == "":
 		addOnce(&c.Fixes, "give waypoints %s and %s the same policies", from.waypoint, to.waypoint)
 	default:

@@ -1,12 +1,10 @@
 package rollout
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
 	"sigs.k8s.io/yaml"
 
@@ -86,21 +84,6 @@ func stringAt(v any, path ...string) string {
 	return text
 }
 
-// canaryOf returns the canary waypoint of the Service or Namespace o, and the
-// percentage of connections that it gets.
-func (f *NamespaceSnapshot) canaryOf(o jsonObject) (canary waypointRef, percent int) {
-	name := stringAt(o, "metadata", "labels", canaryLabel)
-	if name == "" || name == "none" || f.istio.OlderThan(firstCanaryRelease) {
-		return waypointRef{}, 0
-	}
-	// Istio ignores an invalid weight, too.
-	percent, _ = strconv.Atoi(stringAt(o, "metadata", "annotations", canaryWeightAnnotation))
-	return waypointRef{
-		cmp.Or(stringAt(o, "metadata", "labels", canaryNamespaceLabel), stringAt(o, "metadata", "namespace"),
-			stringAt(o, "metadata", "name")), name,
-	}, percent
-}
-
 // view returns s as input for the model, which gives each Service one waypoint.
 // A Service that splits its traffic gets w if prefer is true, and its other
 // waypoint if not.
@@ -120,9 +103,7 @@ func (f *NamespaceSnapshot) view(s objectSet, w waypointRef, prefer bool) []byte
 			canaryWeightAnnotation: nil, previousWaypointAnnotation: nil,
 			"kubectl.kubernetes.io/last-applied-configuration": nil,
 		}
-		canary, percent := f.canaryOf(o)
-		isPrimary := stringAt(o, "metadata", "labels", useWaypointLabel) == w.name
-		if percent >= 100 || percent > 0 && prefer != isPrimary {
+		if canary, percent := f.canaryOf(s, key); percent == 100 || percent > 0 && prefer == (canary == w) {
 			labels[useWaypointLabel], labels[waypointNamespaceLabel] = canary.name, canary.namespace
 		}
 		label := func(name string) string { return stringAt(o, "metadata", "labels", name) }
@@ -229,4 +210,16 @@ func waypointOn(paths *proxypath.PossibleProxyChains) waypointRef {
 		}
 	}
 	return waypointRef{}
+}
+
+// extensionsOn returns the extensions on the paths of a request that may deny it.
+func extensionsOn(paths *proxypath.PossibleProxyChains) (extensions []istio.Object) {
+	for _, path := range paths.Paths {
+		for _, u := range path.Unknowns {
+			if u.Scope == manifest.BeforePolicies || u.Scope == manifest.AfterPolicies {
+				extensions = append(extensions, u.Object)
+			}
+		}
+	}
+	return extensions
 }

@@ -102,7 +102,7 @@ func (f *NamespaceSnapshot) readRelatedNamespaces(ctx context.Context, k kubectl
 	delete(related, f.namespaceName())
 	f.users = slices.Sorted(maps.Keys(related))
 	for _, o := range slices.Concat(f.Services, f.serviceAndWorkloadEntries, f.Pods) {
-		canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
+		canary, _ := declaredCanary(&o, &f.Namespace)
 		related[canary.namespace], related[f.effectiveWaypointOfObject(&o).namespace] = true, true
 	}
 	related[f.namespaceWaypoint().namespace] = true

@@ -70,7 +70,7 @@ func (r *StatusReport) addNotChecked(name, what string, err error) {
 
 func (r *StatusReport) waypoint() waypointRef { return waypointRef{r.Namespace, r.Gateway} }
 
-// Status checks whether a waypoint does what the labels and policies ask for,
+// Status checks whether a waypoint works as the labels and policies specify,
 // using the observed state of the cluster and of each replica. An empty name
 // selects the default waypoint. The error is non-nil only if the namespace
 // cannot be read.

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -88,8 +89,6 @@ func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult 
 			return Passed // a rollout leaves the old Gateway among the targets
 		}
 		return failsIf(!waypointHasPolicies)
-	case "sees-waypoint-identity":
-		return failsIf(!waypointHasPolicies)
 	}
 	return Warning
 }
@@ -100,7 +99,13 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 	if f.meshWideErr != nil {
 		r.addNotChecked("policy", "mesh-wide policies", f.meshWideErr)
 	}
-	set, err := f.parseView(f.view(f.objects(), r.waypoint(), true))
+	objects := f.objects()
+	view := f.view(objects, r.waypoint(), true)
+	set, err := f.parseView(view)
+	otherSet := set
+	if other := f.view(objects, r.waypoint(), false); err == nil && !bytes.Equal(view, other) {
+		otherSet, err = f.parseView(other)
+	}
 	scope := r.scope(f)
 	// Without these, the model would take their objects to be missing.
 	for _, n := range scope {
@@ -110,19 +115,10 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 		r.addNotChecked("policy", "policies", err)
 		return
 	}
-	// Assume that the Gateways of unreadable namespaces exist.
-	model := set.Mesh
-	model.Gateways = slices.Clone(model.Gateways)
-	for _, s := range model.Services {
-		if s.Waypoint == nil {
-			continue
-		}
-		if g, missing := f.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
-			model.Gateways = append(model.Gateways,
-				istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
-		}
+	c := &policyChecker{
+		report: r, cluster: f, scope: scope, objects: objects, set: set, otherSet: otherSet,
+		enforcement: f.enforcements(set), otherEnforcement: f.enforcements(otherSet), proxies: r.withPolicies(proxies),
 	}
-	c := &policyChecker{report: r, set: set, enforcement: model.Enforcements(), proxies: r.withPolicies(proxies)}
 	c.findTraffic()
 	c.hasPolicies = slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 		return slices.ContainsFunc(c.enforcement(&p.Policy).By, c.isHere)
@@ -135,6 +131,29 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 		c.check(&all[i], slices.Contains(scope, f.in(all[i].namespace())))
 	}
 	c.checkPodsAdmit(all)
+	c.checkCanaries()
+	if c.httpRuleOnTCP {
+		if err := c.checkTCPPorts(); err != nil {
+			r.addNotChecked("policy", "whether the TCP ports are open", err)
+		}
+	}
+}
+
+// enforcements returns a function that finds the enforcers of a policy in set.
+// It assumes that the Gateways of unreadable namespaces exist.
+func (f *NamespaceSnapshot) enforcements(set *manifest.Set) func(*istio.Policy) istio.Enforcement {
+	model := set.Mesh
+	model.Gateways = slices.Clone(model.Gateways)
+	for _, s := range model.Services {
+		if s.Waypoint == nil {
+			continue
+		}
+		if g, missing := f.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
+			model.Gateways = append(model.Gateways,
+				istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
+		}
+	}
+	return model.Enforcements()
 }
 
 // withPolicies returns the ready replicas whose policies could be read.
@@ -153,24 +172,25 @@ func (r *StatusReport) withPolicies(proxies []*proxyStatus) (out []*proxyStatus)
 
 // A policyChecker compares the policies with the model and the replicas.
 type policyChecker struct {
-	report      *StatusReport
-	set         *manifest.Set
-	enforcement func(*istio.Policy) istio.Enforcement
-	proxies     []*proxyStatus
-	// destinations lists what the waypoint serves, and servesHTTP says whether
-	// any of it has an HTTP port.
-	destinations []istio.Object
-	servesHTTP   bool
-	hasPolicies  bool // the waypoint enforces some policy
+	report  *StatusReport
+	cluster *NamespaceSnapshot
+	scope   []*NamespaceSnapshot
+	objects objectSet
+	proxies []*proxyStatus
+	// A Service that splits its traffic has the report's waypoint in set, and
+	// its other waypoint in otherSet.
+	set, otherSet                 *manifest.Set
+	enforcement, otherEnforcement func(*istio.Policy) istio.Enforcement
+
+	destinations  []istio.Object // that the waypoint serves
+	hasPolicies   bool           // the waypoint enforces some policy
+	httpRuleOnTCP bool           // one of them applies HTTP attributes to a TCP port
 }
 
 func (c *policyChecker) findTraffic() {
 	for _, d := range policydiff.Destinations(c.set) {
-		paths, err := proxypath.FindPossiblePaths(c.set, pathOptions(c.set, d, false))
-		if err == nil && waypointOn(paths) == c.report.waypoint() && !isWaypoint(c.set, d) {
+		if waypointOf(c.set, d) == c.report.waypoint() {
 			c.destinations = append(c.destinations, d)
-			c.servesHTTP = c.servesHTTP || d.Kind == "Workload" ||
-				slices.ContainsFunc(c.set.Ports(d), func(p istio.Port) bool { return p.HTTP })
 		}
 	}
 }
@@ -202,43 +222,74 @@ func (c *policyChecker) check(o *kubeObject, inScope bool) {
 		return
 	}
 	e := c.enforcement(policy)
-	enforcers := len(e.By)
-	for _, trap := range e.Traps {
-		if trap.ID == "waypoint-unused" {
-			enforcers--
-		}
-	}
-	for _, trap := range e.Traps {
-		result := pitfallResult(trap.ID, enforcers > 0, c.hasPolicies)
-		if result == Failed && (o.isDryRun() || o.Kind == "Telemetry") {
-			result = Warning
-		}
-		if result != Passed && inScope {
-			r.addCheck("policy", result, name+": "+trap.Text, trap.Fix)
-		}
+	if inScope {
+		c.checkPitfalls(o, name, e, c.otherEnforcement(policy).Traps)
 	}
 	var targets []string
-	hasHTTP := false
 	for _, by := range e.By {
 		if c.isHere(by) && (slices.Contains(c.destinations, by.Guards) ||
 			by.Guards.Kind == "Gateway" && len(c.destinations) > 0) {
 			addOnce(&targets, "%s %s", strings.ToLower(by.Guards.Kind), by.Guards.Name)
-			hasHTTP = hasHTTP || by.L7 && c.servesHTTP
 		}
 	}
 	switch {
 	case len(targets) == 0:
 	case isPolicy:
-		c.checkLoaded(o, name+" applies to "+abbreviateNames(targets), hasHTTP)
+		onTCP := slices.ContainsFunc(e.Traps, func(p istio.Pitfall) bool { return p.ID == "l7-on-tcp-port" })
+		c.httpRuleOnTCP = c.httpRuleOnTCP || onTCP
+		c.checkLoaded(o, name+" applies to "+abbreviateNames(targets), onTCP)
 	default:
 		r.addPassedCheck("policy", name+" targets "+abbreviateNames(targets))
 	}
 }
 
+// checkPitfalls reports the pitfalls in e, the enforcement of o. others lists
+// the pitfalls when Services use the other waypoint of their canary.
+func (c *policyChecker) checkPitfalls(o *kubeObject, name string, e istio.Enforcement, others []istio.Pitfall) {
+	enforcers := len(e.By)
+	traps := slices.DeleteFunc(slices.Clone(e.Traps), func(trap istio.Pitfall) bool {
+		return trap.ID == "waypoint-unused" && !slices.Contains(others, trap)
+	})
+	for _, trap := range traps {
+		if trap.ID == "waypoint-unused" {
+			enforcers--
+		}
+	}
+	denies := o.Kind == "AuthorizationPolicy" && !o.isDryRun()
+	searched := map[string]bool{}
+	for _, trap := range traps {
+		result, text := pitfallResult(trap.ID, enforcers > 0, c.hasPolicies), trap.Text
+		var example string
+		var err error
+		switch {
+		case !denies || result != Warning:
+		case searched[trap.ID]:
+			continue
+		case trap.ID == "waypoint-unused" && c.cluster.in(o.namespace()) != nil:
+			searched[trap.ID] = true
+			example, err = c.evadesUnusedPolicy(o)
+		case trap.ID == "sees-waypoint-identity":
+			searched[trap.ID], result = true, Passed
+			example, err = c.evadesPodPolicy(o)
+		}
+		if err != nil {
+			c.report.addNotChecked("policy", "whether requests evade "+name, err)
+		} else if example != "" {
+			result, text = Failed, text+" "+example
+		}
+		if result == Failed && (o.isDryRun() || o.Kind == "Telemetry") {
+			result = Warning
+		}
+		if result != Passed {
+			c.report.addCheck("policy", result, name+": "+text, trap.Fix)
+		}
+	}
+}
+
 // checkLoaded checks that each replica has the policy o. That is better evidence
 // than istiod's condition, which is often wrong for a policy that is or was a
-// dry run.
-func (c *policyChecker) checkLoaded(o *kubeObject, claim string, hasHTTP bool) {
+// dry run. onTCP means that o applies HTTP attributes to a TCP port.
+func (c *policyChecker) checkLoaded(o *kubeObject, claim string, onTCP bool) {
 	r, key := c.report, o.namespace()+"/"+o.Metadata.Name
 	if o.isDryRun() {
 		claim += " as a dry run, so it denies nothing"
@@ -259,9 +310,11 @@ func (c *policyChecker) checkLoaded(o *kubeObject, claim string, hasHTTP bool) {
 				"has the reason.")
 			return
 		case o.isDryRun() && (l.dryRun[key] || l.enforced[key]), l.enforced[key]:
+		case onTCP && !c.hasHTTPPort(o):
+			return // istiod omits such ALLOW rules, and checkTCPPorts reports the effect
 		default:
 			result := Failed
-			if o.isDryRun() || !hasHTTP { // istiod omits HTTP rules for TCP ports
+			if o.isDryRun() {
 				result = Warning
 			}
 			r.addCheck("policy", result, fmt.Sprintf("%s: no (it is not in the configuration of pod %s)", claim, p.pod),
@@ -270,6 +323,15 @@ func (c *policyChecker) checkLoaded(o *kubeObject, claim string, hasHTTP bool) {
 		}
 	}
 	r.addPassedCheck("policy", claim)
+}
+
+// hasHTTPPort reports whether the policy o covers a destination with an HTTP port.
+func (c *policyChecker) hasHTTPPort(o *kubeObject) bool {
+	return slices.ContainsFunc(c.destinations, func(d istio.Object) bool {
+		isHTTP := d.Kind == "Workload" || slices.ContainsFunc(c.set.Ports(d), func(p istio.Port) bool { return p.HTTP })
+		return isHTTP && (o.targets(d.Kind, d.Name) || o.targetsGateway(c.report.Gateway) ||
+			o.targets("GatewayClass", waypointClass))
+	})
 }
 
 // addressRule matches the fields of a policy that test the client's address.

@@ -87,7 +87,7 @@ func (r *StatusReport) checkLabels(f, n *NamespaceSnapshot, g *kubeObject) (back
 		case w == here && !labeled && g != nil && !g.takes("service"):
 			r.addBypass(f, n, &o, "needs a waypoint for Services", "Label the waypoint "+waypointForLabel+
 				"=all, or the Service "+useWaypointLabel+"=none.")
-		case r.checkWaypointBinding(f, &o, w):
+		case r.checkWaypointBinding(f, n, &o):
 			services, used = append(services, &o), true
 		}
 	}
@@ -220,20 +220,19 @@ func (r *StatusReport) checkZtunnel(ctx context.Context, k kubectl.Command, pods
 // bound the Service or ServiceEntry o to the waypoint that r describes.
 //
 // It returns false, and adds no check, if o is not labeled to use that waypoint
-// as either its primary or its canary. primaryWaypoint is the primary waypoint
-// of o.
-func (r *StatusReport) checkWaypointBinding(f *NamespaceSnapshot, o *kubeObject, primaryWaypoint waypointRef) bool {
+// as either its primary or its canary. n is the namespace of o.
+func (r *StatusReport) checkWaypointBinding(f, n *NamespaceSnapshot, o *kubeObject) bool {
 	here, name := r.waypoint(), r.describe(o)
 	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +
 		" label and allowedRoutes."
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
-	if primaryWaypoint != here {
-		if canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel); canary != here {
+	if primary := n.effectiveWaypointOfObject(o); primary != here {
+		canary, weight := declaredCanary(o, &n.Namespace)
+		if _, own := o.Metadata.Labels[canaryLabel]; canary != here || !own && primary == (waypointRef{}) {
 			return false
 		}
-		claim = fmt.Sprintf("%s sends %s%% of its connections to the waypoint", name,
-			cmp.Or(o.Metadata.Annotations[canaryWeightAnnotation], "0"))
+		claim = fmt.Sprintf("%s sends %s%% of its connections to the waypoint", name, weight)
 		rejected = c != nil && strings.Contains(c.Message, canaryRejectedMessage)
 		// istiod's conditions do not mention a canary that it accepts or ignores.
 		needs := fmt.Sprintf("A canary requires Istio 1.%d or later.", firstCanaryRelease)

@@ -26,6 +26,10 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
 			"0%% --name %s\"", describeObject(s), canary, canary.name)
 	}
+	if inherited, _ := declaredCanary(s, &f.Namespace); !shared && inherited == newWaypoint && percent == 0 {
+		return nil, nil, fmt.Errorf("%s inherits its canary from its namespace: stop it with \"kubectl label "+
+			"namespace %s %s-\"", describeObject(s), s.namespace(), canaryLabel)
+	}
 	labels := jsonObject{}
 	if shared && canary == newWaypoint {
 		labels[canaryLabel] = nil

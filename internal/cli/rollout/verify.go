@@ -151,12 +151,12 @@ func (f *NamespaceSnapshot) findMove(w waypointRef, steps []KubectlStep) (m move
 			m.pods, m.undo = true, append(m.undo, *undo)
 		}
 	}
-	share := func(o jsonObject) int {
-		canary, percent := f.canaryOf(o)
+	share := func(s objectSet, key string) int {
+		canary, percent := f.canaryOf(s, key)
 		switch {
 		case canary == w:
 			return percent
-		case stringAt(o, "metadata", "labels", useWaypointLabel) == w.name:
+		case stringAt(s[key], "metadata", "labels", useWaypointLabel) == w.name:
 			return 100 - percent
 		}
 		return 0
@@ -164,7 +164,7 @@ func (f *NamespaceSnapshot) findMove(w waypointRef, steps []KubectlStep) (m move
 	for i := range f.Services {
 		s := &f.Services[i]
 		key := objectKey(s.Kind, s.Metadata.Namespace, s.Metadata.Name)
-		if share(after[key]) <= share(before[key]) {
+		if share(after, key) <= share(before, key) {
 			continue
 		}
 		m.services = append(m.services, s.Metadata.Name+"."+s.Metadata.Namespace+".svc")

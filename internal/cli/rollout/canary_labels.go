@@ -1,0 +1,69 @@
+package rollout
+
+import (
+	"cmp"
+	"encoding/json"
+	"strconv"
+)
+
+// This file interprets the canary labels as istiod does.
+
+// declaredCanary returns the canary waypoint and the weight that the Service or
+// ServiceEntry o declares. If o inherits its waypoint from its Namespace, it
+// also inherits each of the two that it does not set.
+func declaredCanary(o, namespace *kubeObject) (canary waypointRef, weight string) {
+	canary, named := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel)
+	weight, weighted := o.Metadata.Annotations[canaryWeightAnnotation]
+	if _, own := o.Metadata.Labels[useWaypointLabel]; !own {
+		if !named {
+			canary, _ = waypointFromLabels(namespace, canaryLabel, canaryNamespaceLabel)
+		}
+		if !weighted {
+			weight = namespace.Metadata.Annotations[canaryWeightAnnotation]
+		}
+	}
+	return canary, cmp.Or(weight, "0")
+}
+
+// object returns the object of s with the given key, or nil.
+func (s objectSet) object(key string) *kubeObject {
+	if s[key] == nil {
+		return nil
+	}
+	var o kubeObject
+	text, _ := json.Marshal(s[key]) // decoded JSON encodes
+	_ = json.Unmarshal(text, &o)    // it came from a kubeObject
+	return &o
+}
+
+// canaryOf returns the canary waypoint of the object with the given key in s,
+// and the percentage of connections that it gets. It returns zero values if
+// there is none, or if istiod would ignore it.
+func (f *NamespaceSnapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
+	if kind := s[key]["kind"]; kind != "Service" && kind != "ServiceEntry" || f.istio.OlderThan(firstCanaryRelease) {
+		return waypointRef{}, 0
+	}
+	o := s.object(key)
+	namespace := s.object(objectKey("Namespace", "", o.namespace()))
+	if namespace == nil {
+		namespace = &kubeObject{Kind: "Namespace"}
+		namespace.Metadata.Name = o.namespace()
+	}
+	canary, weight := declaredCanary(o, namespace)
+	percent, err := strconv.Atoi(weight)
+	if canary == (waypointRef{}) || err != nil || percent < 0 || percent > 100 {
+		return waypointRef{}, 0
+	}
+	primary := (&NamespaceSnapshot{Namespace: *namespace}).effectiveWaypointOfObject(o)
+	accepts := func(w waypointRef) bool {
+		if g := s.object(objectKey("Gateway", w.namespace, w.name)); g != nil {
+			return g.takes("service") && (w.namespace == o.namespace() || g.allows(namespace))
+		}
+		// s has a Namespace only if it has all of its Gateways.
+		return w.name != "" && s[objectKey("Namespace", "", w.namespace)] == nil
+	}
+	if canary == primary || !accepts(primary) || !accepts(canary) {
+		return waypointRef{}, 0
+	}
+	return canary, percent
+}

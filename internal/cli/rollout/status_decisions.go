@@ -1,0 +1,284 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// This file decides whether a suspicious state harms a client. It compares the
+// decisions in the cluster with those in an edited copy of it.
+
+var errSearchLimit = errors.New("the policies have too many combinations")
+
+// A changeFilter selects among the differences between two models.
+type changeFilter func(*policydiff.DecisionChange) bool
+
+func anyChange(*policydiff.DecisionChange) bool { return true }
+
+// findChange returns a difference between the decisions of the models a and b
+// for the given traffic to d, or nil if match selects none.
+func findChange(
+	a, b *manifest.Set, d istio.Object, traffic []policydiff.Traffic, match changeFilter,
+) (*policydiff.DecisionChange, error) {
+	paths, err := manifest.ParsePathNormalization(a.PathNormalization())
+	if err != nil {
+		return nil, err
+	}
+	var incomplete error
+	for _, t := range traffic {
+		t.Clients = policydiff.GroupClients(a, b, istio.ModeUnknown)
+		options := pathOptions(a, d, t.TCP)
+		was := policydiff.PolicyRevision{Manifests: a, PathOptions: paths, Options: options}
+		is := policydiff.PolicyRevision{Manifests: b, PathOptions: paths, Options: options}
+		report, err := policydiff.Compare(was, is, t.Options)
+		if err != nil {
+			return nil, err
+		}
+		for i := range report.Changes {
+			if match(&report.Changes[i]) {
+				return &report.Changes[i], nil
+			}
+		}
+		if report.Coverage.SearchLimitReached {
+			incomplete = errSearchLimit
+		}
+	}
+	return nil, incomplete
+}
+
+// waypointOf returns the waypoint of the destination d, or the zero value.
+func waypointOf(set *manifest.Set, d istio.Object) waypointRef {
+	paths, err := proxypath.FindPossiblePaths(set, pathOptions(set, d, false))
+	if err != nil || isWaypoint(set, d) {
+		return waypointRef{}
+	}
+	return waypointOn(paths)
+}
+
+// model returns the model of s, with the report's waypoint for each Service
+// that splits its traffic.
+func (c *policyChecker) model(s objectSet) (*manifest.Set, error) {
+	return c.cluster.parseView(c.cluster.view(s, c.report.waypoint(), true))
+}
+
+// checkCanaries checks each Service that splits its traffic between the
+// report's waypoint and another: its clients must not notice which one they get.
+func (c *policyChecker) checkCanaries() {
+	r, here := c.report, c.report.waypoint()
+	for _, d := range c.destinations {
+		other := waypointOf(c.otherSet, d)
+		if other == here || other == (waypointRef{}) {
+			continue
+		}
+		split := fmt.Sprintf("%s splits its traffic between waypoints %s and %s", d, here, other)
+		n := c.cluster.in(other.namespace)
+		if n == nil {
+			r.addNotChecked("policy", split, errors.New("namespace "+other.namespace+" was not read"))
+			continue
+		}
+		if err := cmp.Or(n.unread[podKind], n.unread[gatewayKind], n.unread[policyKind]); err != nil {
+			r.addNotChecked("policy", split, err)
+			continue
+		}
+		if !slices.ContainsFunc(n.Pods, func(p kubeObject) bool {
+			ready := p.findCondition("Ready")
+			return p.Metadata.Labels[gatewayNameLabel] == other.name && ready != nil && ready.Status == "True"
+		}) {
+			r.addCheck("binding", Failed, fmt.Sprintf("%s, but %s has no ready pod", split, other),
+				fmt.Sprintf("Check it with: waypoint status -n %s %s", other.namespace, other.name))
+		}
+		change, err := findChange(c.set, c.otherSet, d, policydiff.TrafficTo(d, c.set, c.otherSet), anyChange)
+		if change == nil && err == nil {
+			err = c.compareExtensions(d)
+		}
+		switch {
+		case err != nil:
+			r.addNotChecked("policy", split+", which may decide differently", err)
+		case change != nil:
+			r.addCheck("policy", Failed, fmt.Sprintf("%s, which decide differently: %v is %s (%s) and %s (%s)", split,
+				&change.ExampleRequest, change.Before.Decision, change.Before.DecidedBy, change.After.Decision,
+				change.After.DecidedBy),
+				"Name both Gateways, or the Service, in the targetRefs of each policy. Policies that select the pods "+
+					"must admit both waypoints.")
+		default:
+			r.addPassedCheck("policy", split+", whose policies decide alike")
+		}
+	}
+}
+
+// compareExtensions returns an error if an extension that may deny requests to
+// d applies at only one of its two waypoints.
+func (c *policyChecker) compareExtensions(d istio.Object) error {
+	var extensions [2][]istio.Object
+	for i, set := range []*manifest.Set{c.set, c.otherSet} {
+		paths, err := proxypath.FindPossiblePaths(set, pathOptions(set, d, false))
+		if err != nil {
+			return err
+		}
+		extensions[i] = extensionsOn(paths)
+	}
+	for _, e := range slices.Concat(extensions[:]...) {
+		if slices.Contains(extensions[0], e) != slices.Contains(extensions[1], e) {
+			return fmt.Errorf("%s applies at only one of them", e)
+		}
+	}
+	return nil
+}
+
+// findEvasion describes a request that the edited state intended does not allow
+// but the cluster does, or returns "" if match selects none.
+func (c *policyChecker) findEvasion(intended objectSet, match changeFilter) (string, error) {
+	set, err := c.model(intended)
+	if err != nil {
+		return "", err
+	}
+	var incomplete error
+	for _, d := range policydiff.Destinations(c.set) {
+		if !slices.Contains(c.scope, c.cluster.in(d.Namespace)) || waypointOf(c.set, d) == (waypointRef{}) {
+			continue
+		}
+		change, err := findChange(set, c.set, d, policydiff.TrafficTo(d, set, c.set),
+			func(change *policydiff.DecisionChange) bool {
+				return change.ChangeInPermissiveness() > 0 && match(change)
+			})
+		if change != nil {
+			return fmt.Sprintf("For example, %s allows %v.", d, &change.ExampleRequest), nil
+		} else if err != nil {
+			incomplete = err
+		}
+	}
+	return "", incomplete
+}
+
+// evadesUnusedPolicy describes a request that the policy o, which targets an
+// unused Gateway, would deny at the other waypoints of its namespace.
+func (c *policyChecker) evadesUnusedPolicy(o *kubeObject) (string, error) {
+	s := maps.Clone(c.objects)
+	for _, name := range c.cluster.in(o.namespace()).waypointNames() {
+		s.addPolicy(waypointRef{o.namespace(), name}, pick(o.decode()["spec"], "action", "provider", "rules"))
+	}
+	return c.findEvasion(s, anyChange)
+}
+
+// addPolicy adds an AuthorizationPolicy for the waypoint w to s.
+func (s objectSet) addPolicy(w waypointRef, spec jsonObject) {
+	name := "gowaypoint-status." + w.name
+	spec["targetRefs"] = []targetRef{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: w.name}}
+	s[objectKey("AuthorizationPolicy", w.namespace, name)] = jsonObject{
+		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy",
+		"metadata": jsonObject{"name": name, "namespace": w.namespace}, "spec": spec,
+	}
+}
+
+// evadesPodPolicy describes a request that ztunnel would deny because of the
+// DENY policy o, if no waypoint hid the client's identity.
+func (c *policyChecker) evadesPodPolicy(o *kubeObject) (string, error) {
+	policy := o.decode()
+	rules, _ := lookupPath(policy, "spec", "rules").([]any)
+	// A rule that exempts a waypoint is meant for the clients that bypass it.
+	rules = slices.DeleteFunc(rules, func(rule any) bool { return c.namesWaypoint(rule, o.namespace()) })
+	if len(rules) == 0 {
+		return "", nil
+	}
+	// Rule 0 sets apart the clients without an identity, which cannot use a waypoint.
+	plaintext := jsonObject{"from": []any{jsonObject{"source": jsonObject{"notPrincipals": []any{"*"}}}}}
+	rules = slices.Insert(rules, 0, any(plaintext))
+	s := objectSet{}
+	for key, object := range c.objects {
+		switch object["kind"] {
+		case "AuthorizationPolicy": // they could deny first
+		case "Namespace", "Service", "ServiceEntry", "Pod":
+			s[key] = mergePatch(object, jsonObject{"metadata": jsonObject{"labels": jsonObject{useWaypointLabel: nil}}})
+		default:
+			s[key] = object
+		}
+	}
+	policy = mergePatch(policy, jsonObject{"spec": jsonObject{"rules": rules}})
+	s[objectKey(o.Kind, o.namespace(), o.Metadata.Name)] = policy
+	return c.findEvasion(s, func(change *policydiff.DecisionChange) bool { return change.Before.DecidingRule.Rule > 0 })
+}
+
+// namesWaypoint reports whether v, a part of a policy in the given namespace,
+// names the identity of a waypoint, or another namespace that has one.
+func (c *policyChecker) namesWaypoint(v any, namespace string) bool {
+	names := func(v any) bool { return c.namesWaypoint(v, namespace) }
+	switch v := v.(type) {
+	case jsonObject:
+		return slices.ContainsFunc(slices.Collect(maps.Values(v)), names)
+	case []any:
+		return slices.ContainsFunc(v, names)
+	case string:
+		return slices.ContainsFunc(c.set.Mesh.Gateways, func(g istio.Gateway) bool {
+			_, path, _ := strings.Cut(identityOf(c.set, waypointRef{g.Namespace, g.Name}), "/ns/")
+			_, account, _ := strings.Cut(path, "/sa/")
+			suffix, isPattern := strings.CutPrefix(v, "*")
+			return g.IsWaypoint() && (strings.HasSuffix(v, "/ns/"+path) || v == g.Namespace+"/"+account ||
+				v == account || v == g.Namespace && v != namespace ||
+				isPattern && suffix != "" && strings.HasSuffix("/ns/"+path, suffix))
+		})
+	}
+	return false
+}
+
+// checkTCPPorts reports the TCP ports that are closed to every client only
+// because a policy has HTTP attributes.
+func (c *policyChecker) checkTCPPorts() error {
+	asHTTP := maps.Clone(c.objects)
+	for key, o := range c.objects {
+		field := map[any]string{"Service": "appProtocol", "ServiceEntry": "protocol"}[o["kind"]]
+		ports, _ := lookupPath(o, "spec", "ports").([]any)
+		if field == "" || len(ports) == 0 {
+			continue
+		}
+		ports = slices.Clone(ports)
+		for i := range ports {
+			port, _ := ports[i].(jsonObject)
+			ports[i] = mergePatch(port, jsonObject{field: "HTTP"})
+		}
+		asHTTP[key] = mergePatch(o, jsonObject{"spec": jsonObject{"ports": ports}})
+	}
+	// A port is open if a policy that denies everything would change a decision.
+	var models [2][2]*manifest.Set // as TCP and as HTTP, and then without and with that policy
+	for i, s := range []objectSet{maps.Clone(c.objects), asHTTP} {
+		for j := range 2 {
+			var err error
+			if models[i][j], err = c.model(s); err != nil {
+				return err
+			}
+			s.addPolicy(c.report.waypoint(), jsonObject{"action": "DENY", "rules": []jsonObject{{}}})
+		}
+	}
+	for _, d := range c.destinations {
+		for _, port := range c.set.Ports(d) {
+			if port.HTTP || d.Kind == "Workload" {
+				continue
+			}
+			var open [2]bool
+			for i, pair := range models {
+				traffic := policydiff.Traffic{TCP: i == 0}
+				traffic.Ports, traffic.DefaultRequest.Port = []uint16{port.Number}, port.Number
+				change, err := findChange(pair[0], pair[1], d, []policydiff.Traffic{traffic}, anyChange)
+				if err != nil {
+					return err
+				}
+				open[i] = change != nil
+			}
+			if !open[0] && open[1] {
+				c.report.addCheck("policy", Failed, fmt.Sprintf("port %d of %s is closed to every client, because it "+
+					"is not declared as HTTP and a policy uses HTTP attributes", port.Number, d),
+					"Set appProtocol: http if the port serves HTTP. Otherwise, limit the rules with HTTP attributes "+
+						"to the other ports, and allow this port's clients in a rule without them.")
+			}
+		}
+	}
+	return nil
+}

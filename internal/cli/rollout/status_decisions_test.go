@@ -1,0 +1,165 @@
+package rollout
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const (
+	onlyGET  = `"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]`
+	denyPOST = `"action":"DENY","rules":[{"to":[{"operation":{"methods":["POST"]}}]}]`
+	half     = `"istio.io/use-waypoint-canary":"second"},"annotations":{"istio.io/use-waypoint-canary-weight":"50"`
+)
+
+// gatewayPolicy returns a policy that targets the given Gateways.
+func gatewayPolicy(name, spec string, gateways ...string) string {
+	const ref = `{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"`
+	return policyJSON(name, `"targetRefs":[`+ref+strings.Join(gateways, `"},`+ref)+`"}],`+spec)
+}
+
+// twoWaypoints returns a namespace that uses "waypoint" and also has "second".
+// Its only Service is cart. edits holds pairs of old and new text.
+func twoWaypoints(t *testing.T, policies []string, edits ...string) *NamespaceSnapshot {
+	t.Helper()
+	text := `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint","ns":""}}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop","labels":{"svc":""}},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}}
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"}},"spec":{"serviceAccountName":"cart","containers":[{"name":"a"}]}}
+`
+	for _, name := range []string{"waypoint", "second"} {
+		text += fmt.Sprintf(`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":%q,"namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"%[1]s-0","namespace":"shop","labels":{"gateway.networking.k8s.io/gateway-name":%[1]q,"istio.io/dataplane-mode":"none"}},"spec":{"serviceAccountName":%[1]q,"containers":[{"name":"a"}]},"status":{"conditions":[{"type":"Ready","reason":%[1]q,"status":"True"}]}}
+`, name)
+	}
+	return parseState(t, strings.NewReplacer(edits...).Replace(text)+strings.Join(policies, "\n"))
+}
+
+func TestStatusAgreesWithDecisions(t *testing.T) {
+	const svc, ns, port = `"svc":""`, `"ns":""`, `{"name":"http","port":80}`
+	canary, tcp := []string{svc, half}, []string{port, `{"name":"tcp","port":80}`}
+	both := []string{port, port + `,{"name":"tcp","port":90}`}
+	old, second := gatewayPolicy("a", onlyGET, "waypoint"), gatewayPolicy("b", onlyGET, "second")
+	deny := func(source string) string {
+		return policyJSON("pods", `"action":"DENY","selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{`+
+			`"source":{`+source+`}}]}]`)
+	}
+	const web = `"principals":["cluster.local/ns/shop/sa/web"]`
+	from := func(source string) string { return `"rules":[{"from":[{"source":{` + source + `}}]}]` }
+	type list = []string
+	for _, c := range []struct {
+		name            string
+		edits, policies list
+		failure         string // part of its message
+		warns           bool
+	}{
+		{name: "canary, one policy for both", edits: canary,
+			policies: list{gatewayPolicy("a", onlyGET, "waypoint", "second")}},
+		{name: "canary, a policy for each", edits: canary, policies: list{old, second}},
+		{name: "canary, policy on the primary", edits: canary, policies: list{old}, failure: "decide differently"},
+		{name: "canary, policy on the canary", edits: canary, policies: list{second}, failure: "decide differently"},
+		{name: "canary with an own primary", edits: list{svc, `"istio.io/use-waypoint":"waypoint",` + half},
+			policies: list{second}, failure: "decide differently"},
+		{name: "canary of the namespace", edits: list{ns, half}, policies: list{old}, failure: "decide differently"},
+		{name: "canary with the namespace's weight", policies: list{old}, failure: "decide differently",
+			edits: list{svc, `"istio.io/use-waypoint-canary":"second"`,
+				ns, ns + `},"annotations":{"istio.io/use-waypoint-canary-weight":"5"`}},
+		{name: "canary that is not inherited", edits: list{ns, half, svc, `"istio.io/use-waypoint":"waypoint"`},
+			policies: list{old}},
+		{name: "canary with an invalid weight", edits: list{svc, strings.Replace(half, "50", "150", 1)},
+			policies: list{old}},
+		{name: "canary that does not exist", edits: list{svc, strings.Replace(half, "second", "gone", 1)},
+			policies: list{old}},
+		{name: "canary that the pods deny", edits: canary, policies: list{admit("ALLOW", "waypoint")},
+			failure: "decide differently"},
+		{name: "canary without pods", edits: list{svc, half, `"second","status":"True"`, `"second","status":"False"`},
+			failure: "has no ready pod"},
+
+		{name: "DENY left on the old waypoint", edits: list{svc, `"istio.io/use-waypoint":"second"`},
+			policies: list{gatewayPolicy("a", denyPOST, "waypoint"), gatewayPolicy("b", from(web), "second")},
+			failure:  "allows POST"},
+		{name: "copy left on the old waypoint", edits: list{svc, `"istio.io/use-waypoint":"second"`},
+			policies: list{old, second}, warns: true},
+
+		{name: "ALLOW on methods, TCP port", edits: tcp, policies: list{old}, failure: "port 80 of"},
+		{name: "DENY on methods, TCP port", edits: tcp, policies: list{gatewayPolicy("a", denyPOST, "waypoint")},
+			failure: "port 80 of"},
+		{name: "ALLOW on methods, both kinds of port", edits: both, policies: list{old}, failure: "port 90 of"},
+		{name: "another rule opens the TCP port", edits: both, warns: true,
+			policies: list{old, gatewayPolicy("b", from(web), "waypoint")}},
+		{name: "rule limited to the HTTP port", edits: both,
+			policies: list{strings.Replace(old, `"methods"`, `"ports":["80"],"methods"`, 1)}},
+		{name: "TCP port closed on purpose", edits: both, warns: true, policies: list{
+			old, gatewayPolicy("b", `"action":"DENY","rules":[{"to":[{"operation":{"ports":["90"]}}]}]`, "waypoint"),
+		}},
+
+		{name: "pods deny a client", policies: list{old, deny(web)}, failure: "can still connect"},
+		{name: "pods deny other namespaces", policies: list{old, deny(`"notNamespaces":["shop"]`)},
+			failure: "can still connect"},
+		{name: "the waypoint denies that client too",
+			policies: list{deny(web), gatewayPolicy("a", `"action":"DENY",`+from(web), "waypoint")}},
+		{name: "the waypoint allows only another client",
+			policies: list{deny(web), gatewayPolicy("a", from(`"namespaces":["other"]`), "waypoint")}},
+		{name: "pods deny all but the waypoint",
+			policies: list{deny(`"notPrincipals":["cluster.local/ns/shop/sa/waypoint"]`)}},
+		{name: "the same by service account", policies: list{deny(`"notServiceAccounts":["waypoint"]`)}},
+		{name: "pods deny plaintext", policies: list{deny(`"notPrincipals":["*"]`)}},
+	} {
+		f := twoWaypoints(t, c.policies, c.edits...)
+		loaded := &loadedPolicies{enforced: map[string]bool{"shop/a": true, "shop/b": true}}
+		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
+		r.checkPolicies(f, []*proxyStatus{{ready: true, policies: loaded}})
+		var failures []string
+		for _, check := range r.Checks {
+			if check.Result == Failed {
+				failures = append(failures, check.Message)
+			}
+		}
+		if r.OK != (c.failure == "") || !strings.Contains(fmt.Sprint(failures), c.failure) ||
+			r.OK && (formatFailuresAndWarnings(t, r) != "") != c.warns {
+			t.Errorf("%s: got %+v, want failure %q and warnings %v", c.name, r.Checks, c.failure, c.warns)
+		}
+	}
+}
+
+func TestCanaryMayRestoreEnforcement(t *testing.T) {
+	old, second := gatewayPolicy("a", onlyGET, "waypoint"), gatewayPolicy("b", onlyGET, "second")
+	for _, c := range []struct {
+		name, policy string
+		percent      int
+		unsafe       bool
+	}{
+		{"policy on the primary", old, 100, false}, {"policy on the primary", old, 50, false},
+		{"policy on the primary", old, 10, false}, {"policy on the primary", old, 0, false},
+		{"policy on the canary", second, 100, true}, {"policy on the canary", second, 0, true},
+	} {
+		f := twoWaypoints(t, []string{c.policy}, `"svc":""`, half)
+		steps, _, err := PlanCanaryTrafficShift(f,
+			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second", TrafficPercent: c.percent})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e := f.Effects(nil, "second", steps); (len(e.Unsafe) > 0) != c.unsafe || !c.unsafe && len(e.Intended) == 0 {
+			t.Errorf("%s, from 50%% to %d%%: got %+v, want unsafe %v", c.name, c.percent, e, c.unsafe)
+		}
+	}
+}
+
+func TestRetargetingMustNotAffectOtherServices(t *testing.T) {
+	const web = `{"kind":"Service","apiVersion":"v1","metadata":{"name":"web","namespace":"shop","labels":{` +
+		`"istio.io/use-waypoint":"second"}},"spec":{"ports":[{"name":"http","port":80}]}}`
+	f := twoWaypoints(t, []string{web, gatewayPolicy("a", onlyGET, "waypoint")})
+	steps, _, err := PlanCanaryTrafficShift(f,
+		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+	const want = "would also apply to Service shop/web"
+	if e := f.Effects(nil, "second", steps); err != nil || !strings.Contains(fmt.Sprint(e.Fixes), want) {
+		t.Errorf("canary 100%%: got %+v and error %v, want the fix %q", e, err, want)
+	}
+}
+
+func TestRollbackOfInheritedCanaryIsRejected(t *testing.T) {
+	_, _, err := PlanCanaryTrafficShift(twoWaypoints(t, nil, `"ns":""`, half),
+		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second"})
+	if want := "inherits its canary"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("canary 0%%: got error %v, want %q", err, want)
+	}
+}
