@@ -31,7 +31,7 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 | 1 | The command ran and the result is negative: a denied request, a failed check, a lint finding or a difference. |
 | 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" +
 	` also use 2 when they cannot produce a result. |
-| 255 | Any other error, such as an unreachable cluster or admin port. This is the code that pilot-agent uses. |
+| 255 | Any other error, such as an unreachable cluster, or a wrong or closed admin port, as in pilot-agent. |
 `
 
 // flagLinePattern matches a flag in a help text. Its groups are the flag with

@@ -135,6 +135,11 @@ func TestTyposGetSuggestions(t *testing.T) {
 		expectUsageError(t, typo, want)
 		expectUsageError(t, typo+" -f policy.yaml", want)
 		expectUsageError(t, strings.Replace(typo, " ", " help ", 1), want)
+		for name, i := c.Name(), 1; i < len(name); i++ {
+			if swapped := name[:i-1] + name[i:i+1] + name[i-1:i] + name[i+1:]; swapped != name {
+				expectUsageError(t, c.Parent().CommandPath()+" "+swapped, want)
+			}
+		}
 		if c.Parent() != root {
 			expectUsageError(t, "waypoint "+c.Name(), want)
 		}
@@ -177,14 +182,18 @@ func TestInvalidInput(t *testing.T) {
 }
 
 func TestAdminPortOfAnotherProgram(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintln(w, "Hello")
-	}))
-	defer server.Close()
-	for _, line := range []string{"top", "tap", "tap --last 1"} {
-		out, code := runCommand(t, strings.Fields(line+" --admin "+server.URL)...)
-		if want := "is not the admin port of a waypoint"; code != 255 || !strings.Contains(out, want) {
-			t.Errorf("%s: exit code %d, output %q; want 255 and %q", line, code, out, want)
+	for body, lines := range map[string][]string{
+		"Hello": {"top", "tap", "tap --last 1"}, `{"status":"ok"}`: {"top", "tap --last 1"},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintln(w, body)
+		}))
+		t.Cleanup(server.Close)
+		for _, line := range lines {
+			out, code := runCommand(t, strings.Fields(line+" --admin "+server.URL)...)
+			if want := "is not the admin port of a waypoint"; code != 255 || !strings.Contains(out, want) {
+				t.Errorf("%s, body %s: exit code %d, output %q; want 255 and %q", line, body, code, out, want)
+			}
 		}
 	}
 }

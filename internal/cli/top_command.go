@@ -150,7 +150,7 @@ func newStatsSamplerForAdminURL(base string) trafficSampler {
 			return nil, adminUnreachableError(err)
 		}
 		var t admin.TopEndpointResponse
-		if json.Unmarshal(body, &t) != nil {
+		if json.Unmarshal(body, &t) != nil || t.TakenAt.IsZero() {
 			return nil, fmt.Errorf("%s is not the admin port of a waypoint", base)
 		}
 		return &t, nil

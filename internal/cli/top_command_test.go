@@ -124,7 +124,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 		if samples.Add(1) == 4 {
 			cancel()
 		}
-		_, _ = w.Write([]byte("{}"))
+		_, _ = w.Write([]byte(`{"at":"2026-01-01T00:00:00Z"}`))
 	}))
 	defer s.Close()
 	o := topOptions{refreshInterval: time.Hour, printOnce: true, keepaliveInterval: 50 * time.Millisecond}

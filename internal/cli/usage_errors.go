@@ -133,7 +133,15 @@ func similarNames(typed string, names []string) []string {
 	for _, name := range names {
 		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
 	}
-	return parent.SuggestionsFor(typed)
+	similar := parent.SuggestionsFor(typed)
+	// cobra counts two swapped letters as two edits, which is too many for a short name.
+	for i := 1; i < len(typed); i++ {
+		swapped := strings.ToLower(typed[:i-1] + typed[i:i+1] + typed[i-1:i] + typed[i+1:])
+		if slices.Contains(names, swapped) && !slices.Contains(similar, swapped) {
+			similar = append(similar, swapped)
+		}
+	}
+	return similar
 }
 
 // suggestCommands returns the commands that the user may have meant by typing

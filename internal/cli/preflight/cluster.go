@@ -30,7 +30,7 @@ type ClusterOptions struct {
 	Extensions []extend.Extension
 }
 
-// A Verdict says whether a waypoint can switch to gowaypoint.
+// A Verdict indicates whether a waypoint can switch to gowaypoint.
 type Verdict string
 
 // These are the verdicts.

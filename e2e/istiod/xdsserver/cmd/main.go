@@ -34,6 +34,6 @@ func main() {
 		}
 	})
 	if err != nil {
-		_ = out.Encode(xdsserver.Response{Error: err.Error()}) // nobody else could be told
+		_ = out.Encode(xdsserver.Response{Error: err.Error()}) // there is nowhere else to report a failed write
 	}
 }
