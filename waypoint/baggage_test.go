@@ -14,7 +14,6 @@ import (
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // TestDestinationLabelsFromBaggage covers an endpoint that is missing from
@@ -36,8 +35,7 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		var tcp tcpv3.TcpProxy
 		testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&tcp))
 		tcp.TunnelingConfig.PropagateResponseHeaders = propagate
-		a, err := anypb.New(&tcp)
-		testutil.NoError(t, err)
+		a := testutil.Any(&tcp)
 		last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 		m.ads.setResource("connect_originate", &l)
 		m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))

@@ -17,7 +17,7 @@ import (
 func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	t.Parallel() // mostly waits
 	m := newSampleMesh(t, removeRBACFilters)
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	replace := func(life time.Duration) time.Time {

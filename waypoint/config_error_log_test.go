@@ -16,7 +16,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // TestConfigErrorsAreLoggedOnce verifies that the proxy logs each configuration
@@ -26,13 +25,12 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
-		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
-		testutil.NoError(t, err)
+		none := testutil.Any(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
 		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{
 			Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none},
 		})
 	}))
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

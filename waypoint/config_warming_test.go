@@ -109,7 +109,7 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, withScript)
 	respond := func(status string) {
 		script := luaScript(`function envoy_on_request(h) h:respond({[":status"] = "` + status + `"}, "") end`)
-		m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: mustMarshalToProtoAny(script)})
+		m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(script)})
 	}
 	respond("403")
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))

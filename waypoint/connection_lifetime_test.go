@@ -21,7 +21,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -165,8 +164,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 						h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
 					}
 					edit(h.CommonHttpProtocolOptions)
-					a, err := anypb.New(&h)
-					testutil.NoError(t, err)
+					a := testutil.Any(&h)
 					f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 				}
 			}

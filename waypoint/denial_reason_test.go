@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -30,10 +29,9 @@ import (
 // format to the file at path.
 func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	t.Helper()
-	file, err := anypb.New(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
+	file := testutil.Any(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 		LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
 			TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}}}}})
-	testutil.NoError(t, err)
 	return &accesslogv3.AccessLog{
 		Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file},
 	}
@@ -74,24 +72,6 @@ func waitForFileLines(t *testing.T, path string, n int) []string {
 	return lines
 }
 
-// A syncBuffer is a bytes.Buffer that is safe for concurrent use.
-type syncBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.buf.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.buf.String()
-}
-
 // TestDenialReportsPolicyAndReason verifies that the proxy reports which policy
 // denied a request, and why. Both appear in the proxy's own log, and in access
 // logs whose format uses %DYNAMIC_METADATA(authz:...)%. Istio's default access
@@ -116,7 +96,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	}), editTCPProxy(func(p *tcpv3.TcpProxy) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, sessions, "%CONNECTION_TERMINATION_DETAILS% "+format)}
 	}))
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

@@ -26,7 +26,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
-			log := &syncBuffer{}
+			log := &testutil.Buffer{}
 			m.logger = slog.New(slog.NewTextHandler(log, nil))
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")

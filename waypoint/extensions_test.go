@@ -165,7 +165,7 @@ func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken coll
 // greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: name, Configuration: mustMarshalToProtoAny(wrapperspb.String(name)),
+		Name: name, Configuration: testutil.Any(wrapperspb.String(name)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: code}},
 	}}
 }
@@ -224,7 +224,7 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 						h.HttpFilters = h.HttpFilters[1:]
 					}
 					h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
-					n.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: mustMarshalToProtoAny(&h)}
+					n.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(&h)}
 				}
 			}
 		}

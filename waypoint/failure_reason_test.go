@@ -31,7 +31,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% "+
 						"%CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
 			}))
-			log := &syncBuffer{}
+			log := &testutil.Buffer{}
 			m.logger, m.disableFailureLog = slog.New(slog.NewTextHandler(log, nil)), quiet
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")

@@ -52,8 +52,7 @@ func (m *fakeMeshEnvironment) editClusterHTTP1Options(
 			}},
 	}
 	edit(o, h1)
-	a, err := anypb.New(o)
-	testutil.NoError(m.t, err)
+	a := testutil.Any(o)
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{key: a}
 	m.ads.setResource(name, &c)
 }
@@ -100,8 +99,7 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 // TestPreserveCaseKeepsHeaderSpelling verifies that preserve_case keeps the
 // spelling of header names such as "X-FOO" and "X-bar" in both directions.
 func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
-	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
-	testutil.NoError(t, err)
+	a := testutil.Any(&casev3.PreserveCaseFormatterConfig{})
 	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
 			StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}},

@@ -111,8 +111,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 
 	t.Run("unknown filter", func(t *testing.T) {
 		m := start(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-			processor, err := anypb.New(&extprocv3.ExternalProcessor{})
-			testutil.NoError(t, err)
+			processor := testutil.Any(&extprocv3.ExternalProcessor{})
 			h.HttpFilters = append([]*hcmv3.HttpFilter{
 				{Name: "my.processor", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: processor}},
 			}, h.HttpFilters...)

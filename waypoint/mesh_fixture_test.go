@@ -496,8 +496,7 @@ func (a *fakeADS) DeltaAggregatedResources(
 				for name := range w.names {
 					if _, ok := w.sent[name]; !ok && a.resources[typ][name] == nil {
 						w.sent[name] = ""
-						empty, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
-						testutil.NoError(a.t, err)
+						empty := testutil.Any(&endpointv3.ClusterLoadAssignment{ClusterName: name})
 						resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: empty})
 					}
 				}

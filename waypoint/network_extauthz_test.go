@@ -19,7 +19,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
@@ -85,13 +84,12 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 				if s := get(); s != 200 {
 					t.Fatal(s)
 				}
-				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x",
+				packed := testutil.Any(&networkauthzv3.ExtAuthz{StatPrefix: "x",
 					TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
 						Timeout: durationpb.New(time.Minute),
 						TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
 							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
 						}}})
-				testutil.NoError(t, err)
 				m.pushConfigAndWait(t, func() {
 					m.editListener(listener, func(l *listenerv3.Listener) {
 						for _, c := range l.GetFilterChains() {

@@ -68,7 +68,7 @@ func (m *pluginMesh) pushPlugin(path, resourceVersion, password string) {
 		"ISTIO_META_WASM_IMAGE_PULL_POLICY":       "IfNotPresent",
 		"ISTIO_META_WASM_IMAGE_PULL_SECRET":       `{"auths":{"example.com":{"username":"u","password":"` + password + `"}}}`,
 	}}
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: mustMarshalToProtoAny(f)})
+	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
 }
 
 // pushPluginAndSettle publishes the plugin, and returns when the proxy has
@@ -234,7 +234,7 @@ func TestRateLimitEditKeepsStreams(t *testing.T) {
 					Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: "oci://gowaypoint.invalid/ratelimit"}},
 				}})
 				f.Config.Name, f.Config.FailurePolicy = "default.limits", wasmv3.FailurePolicy_FAIL_OPEN
-				m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: mustMarshalToProtoAny(f)})
+				m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
 			}
 			push("100/s")
 			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))

@@ -24,7 +24,6 @@ import (
 	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -67,8 +66,7 @@ func withDenyPolicyForPath(t *testing.T, path string) func(*listenerv3.Listener)
 				h.HttpFilters = append([]*hcmv3.HttpFilter{
 					httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)}),
 				}, h.HttpFilters...)
-				a, err := anypb.New(&h)
-				testutil.NoError(t, err)
+				a := testutil.Any(&h)
 				f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 			}
 		}
@@ -78,8 +76,7 @@ func withDenyPolicyForPath(t *testing.T, path string) func(*listenerv3.Listener)
 // listenerEditDenyingConnections returns a function that modifies a listener so
 // that it denies all connections, including those to HTTP filter chains.
 func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
-	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
-	testutil.NoError(t, err)
+	a := testutil.Any(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			c.Filters = append([]*listenerv3.Filter{

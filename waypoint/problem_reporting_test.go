@@ -20,7 +20,7 @@ import (
 // with the given kind and reason in three places: its list of current problems,
 // its metrics and its log.
 func (m *fakeMeshEnvironment) waitForReportedProblem(
-	t *testing.T, log *syncBuffer, kind problems.Category, reason string,
+	t *testing.T, log *testutil.Buffer, kind problems.Category, reason string,
 ) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
@@ -49,7 +49,7 @@ func (m *fakeMeshEnvironment) waitForReportedProblem(
 func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	t.Parallel()                                                       // mostly waits
 	m, stranger := newSampleMesh(t, removeRBACFilters), newTestMesh(t) // each has a different CA
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if all := m.server.Problems().ListActiveProblems(); len(all) > 0 {
@@ -82,7 +82,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 func TestMissingCertificateIsReported(t *testing.T) {
 	t.Parallel() // mostly waits
 	m := newSampleMesh(t, removeRBACFilters)
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.beforeCertIssuedHook = func() {
 		testutil.WaitFor(t, "the problem to be logged", func() bool {

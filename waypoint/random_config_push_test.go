@@ -24,7 +24,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -336,8 +335,7 @@ func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInv
 			"9000": s.configFeatures.buildTCPFilterChain(x.t, tcp),
 		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
-			name, err := anypb.New(wrapperspb.String(c.Name))
-			testutil.NoError(x.t, err)
+			name := testutil.Any(wrapperspb.String(c.Name))
 			ports.Map[port].GetAction().TypedConfig = name
 			l.FilterChains = append(l.FilterChains, c)
 		}
@@ -428,8 +426,7 @@ func (s listenerSettings) buildHTTPFilterChain(
 			p.applyToHTTPConnManager(&h)
 		}
 	}
-	a, err := anypb.New(&h)
-	testutil.NoError(t, err)
+	a := testutil.Any(&h)
 	last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 	return s.prependNetworkFilters(c)
 }

@@ -24,6 +24,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A configSupportLevel classifies a testListenerFeature by how the waypoint
@@ -279,21 +281,11 @@ func directResponseRoute(status uint32) *routev3.Route {
 	}
 }
 
-// mustMarshalToProtoAny wraps m in an Any. It panics on error, because the
-// tests pack only known messages.
-func mustMarshalToProtoAny(m proto.Message) *anypb.Any {
-	a, err := anypb.New(m)
-	if err != nil {
-		panic(err)
-	}
-	return a
-}
-
 func withHTTPFilterPrepended(config proto.Message) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		f := &hcmv3.HttpFilter{
 			Name:       string(config.ProtoReflect().Descriptor().Name()),
-			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustMarshalToProtoAny(config)},
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: testutil.Any(config)},
 		}
 		h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
 	}
@@ -302,7 +294,7 @@ func withHTTPFilterPrepended(config proto.Message) func(*hcmv3.HttpConnectionMan
 func newNetworkFilterBuilder(config proto.Message) func() *listenerv3.Filter {
 	return func() *listenerv3.Filter {
 		return &listenerv3.Filter{
-			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustMarshalToProtoAny(config)},
+			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(config)},
 		}
 	}
 }
@@ -350,7 +342,7 @@ func newHeaderMutationConfig(who string) proto.Message {
 // counts its calls under the given name.
 func newConfigForCallCountingFilter(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: "count", Configuration: mustMarshalToProtoAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
+		Name: "count", Configuration: testutil.Any(wrapperspb.String(`{"Part": "` + name + `"}`)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
 			Specifier: &corev3.AsyncDataSource_Remote{
 				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
@@ -365,5 +357,5 @@ func newConfigForCallCountingFilter(name string) proto.Message {
 // perFilterConfig returns a typed_per_filter_config map with config for the
 // named filter.
 func perFilterConfig(name string, config proto.Message) map[string]*anypb.Any {
-	return map[string]*anypb.Any{name: mustMarshalToProtoAny(config)}
+	return map[string]*anypb.Any{name: testutil.Any(config)}
 }

@@ -25,7 +25,6 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // encodeWorkload returns the protobuf encoding of a WDS workload with one IP
@@ -66,20 +65,18 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	})
 	logFile := filepath.Join(t.TempDir(), "access.log")
 	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
+		zipkin := testutil.Any(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
 			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true,
 			CollectorHostname: "zipkin.test:9411"})
-		testutil.NoError(t, err)
 		h.Tracing.Provider = &tracev3.Tracing_Http{
 			Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin},
 		}
 		h.Tracing.RandomSampling = &typev3.Percent{Value: 100}
-		file, err := anypb.New(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
+		file := testutil.Any(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 			LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
 				TextFormatSource: &corev3.DataSource{
 					Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat},
 				}}}}})
-		testutil.NoError(t, err)
 		h.AccessLog = []*accesslogv3.AccessLog{
 			{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}},
 		}

@@ -40,7 +40,7 @@ func addTLSInspector(l *listenerv3.Listener) {
 // a DENY policy to each TCP filter chain. The policy matches connections whose
 // SNI is name.
 func listenerEditDenyingSNI(t *testing.T, name string) func(*listenerv3.Listener) {
-	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
+	a := testutil.Any(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
 				RequestedServerName: &matcherv3.StringMatcher{
@@ -48,7 +48,6 @@ func listenerEditDenyingSNI(t *testing.T, name string) func(*listenerv3.Listener
 				}}}},
 			Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
 		}}}})
-	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			if strings.Contains(c.GetName(), "|tcp|") {

@@ -19,13 +19,11 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 )
 
 func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilter {
 	t.Helper()
-	a, err := anypb.New(config)
-	testutil.NoError(t, err)
+	a := testutil.Any(config)
 	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}}
 }
 
@@ -55,7 +53,7 @@ func (m *fakeMeshEnvironment) findMetricLine(prefix string) string {
 // a metric until they are fixed.
 func TestUnappliedConfigIsReported(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	log := &syncBuffer{}
+	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

@@ -106,8 +106,7 @@ func (m *fakeMeshEnvironment) enableUpstreamTLS(cluster string, edit func(*tlsv3
 	if edit != nil {
 		edit(o)
 	}
-	a, err := anypb.New(o)
-	testutil.NoError(m.t, err)
+	a := testutil.Any(o)
 	outer.TransportSocket = &corev3.TransportSocket{
 		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
 	}

@@ -18,7 +18,6 @@ import (
 	wasmhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -42,9 +41,8 @@ func addWasmPluginFilter(l *listenerv3.Listener) {
 // configuration.
 func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 	m.t.Helper()
-	config, err := anypb.New(wrapperspb.String(greeting))
-	testutil.NoError(m.t, err)
-	plugin, err := anypb.New(&wasmhttpv3.Wasm{
+	config := testutil.Any(wrapperspb.String(greeting))
+	plugin := testutil.Any(&wasmhttpv3.Wasm{
 		Config: &wasmv3.PluginConfig{Name: "p", Configuration: config,
 			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
 				Code: &corev3.AsyncDataSource{
@@ -54,7 +52,6 @@ func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 				},
 			}}},
 	})
-	testutil.NoError(m.t, err)
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
@@ -172,7 +169,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 // port shows. The stored resource has only a placeholder.
 func TestPullSecretIsRedacted(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
-	plugin, err := anypb.New(&wasmhttpv3.Wasm{
+	plugin := testutil.Any(&wasmhttpv3.Wasm{
 		Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN,
 			Vm: &wasmv3.PluginConfig_VmConfig{
 				VmConfig: &wasmv3.VmConfig{
@@ -181,7 +178,6 @@ func TestPullSecretIsRedacted(t *testing.T) {
 					},
 				}}},
 	})
-	testutil.NoError(t, err)
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "the plugin", func() error {

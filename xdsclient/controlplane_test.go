@@ -219,7 +219,7 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 	if got := strings.TrimPrefix(h.updateLog(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
-	if n := lines.count("failed to get configuration"); n != 1 {
+	if n := lines.Count("failed to get configuration"); n != 1 {
 		t.Errorf("the outage was logged %d times", n)
 	}
 }
@@ -248,7 +248,7 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 		if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
 			t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
 		}
-		if n := lines.count("failed to get configuration"); n != 0 {
+		if n := lines.Count("failed to get configuration"); n != 0 {
 			t.Errorf("recycling was reported as a failure, %d times", n)
 		}
 	})
@@ -287,7 +287,7 @@ func TestTokenAndRootsAreReloaded(t *testing.T) {
 	testutil.WaitFor(t, "configuration", func() bool {
 		return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected
 	})
-	if n := lines.count("failed to get configuration"); n != 4 {
+	if n := lines.Count("failed to get configuration"); n != 4 {
 		t.Errorf("four reasons were logged as %d", n)
 	}
 }

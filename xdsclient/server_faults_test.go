@@ -138,7 +138,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 		"Unavailable: server is not ready":               1,
 		"ResourceExhausted: request rate limit exceeded": 1, "Unknown: server is not ready": 1, "xds: connected": 1,
 	} {
-		if n := lines.count(reason); n != want {
+		if n := lines.Count(reason); n != want {
 			t.Errorf("%q was logged %d times", reason, n)
 		}
 	}
@@ -336,7 +336,7 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	if got := <-token; got != "" {
 		t.Errorf("authorization %q", got)
 	}
-	if lines.count("not sending the token") != 1 {
+	if lines.Count("not sending the token") != 1 {
 		t.Error("not logged")
 	}
 }

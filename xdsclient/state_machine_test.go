@@ -1,8 +1,6 @@
 package xdsclient
 
 import (
-	"bytes"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,9 +13,9 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
-)
 
-var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+)
 
 // TestStateMachineScripts runs the scripts in testdata/*.txt against the state
 // machine. In a script, a line that starts with "> " is an input, the indented
@@ -34,16 +32,7 @@ func TestStateMachineScripts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := replayScript(t, string(want))
-			if *updateGolden {
-				if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
-				return
-			}
-			if !bytes.Equal([]byte(got), want) {
-				t.Errorf("%s differs; run with -update and read the diff. Now:\n%s", file, got)
-			}
+			golden.Check(t, file, replayScript(t, string(want)))
 		})
 	}
 }

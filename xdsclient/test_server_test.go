@@ -1,7 +1,6 @@
 package xdsclient
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -22,7 +21,6 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
@@ -178,9 +176,9 @@ func (h *recordingHandler) updateLog() string {
 // non-nil, it can modify the client's Config.
 func startClient(
 	t *testing.T, p *testPKI, target string, change func(*Config),
-) (*Client, *recordingHandler, *logBuffer) {
+) (*Client, *recordingHandler, *testutil.Buffer) {
 	t.Helper()
-	lines := &logBuffer{}
+	lines := &testutil.Buffer{}
 	cfg := Config{
 		Target: target, ServerName: testServerName,
 		RootCAs:  func() (*x509.CertPool, error) { return p.roots, nil },
@@ -215,30 +213,9 @@ func startClient(
 	return c, h, lines
 }
 
-// A logBuffer collects log output in memory. It is safe for concurrent use.
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logBuffer) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.b.String(), text)
-}
-
 func packResource(t *testing.T, name string, m proto.Message) *discoveryv3.Resource {
 	t.Helper()
-	a, err := anypb.New(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := testutil.Any(m)
 	return &discoveryv3.Resource{Name: name, Resource: a}
 }
 

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"testing"
 	"testing/fstest"
 
@@ -23,6 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
@@ -42,25 +42,6 @@ func loadPolicy(t *testing.T, spec string) authz.Chain {
 		t.Fatal(err)
 	}
 	return chain
-}
-
-// A syncLogBuffer is a log destination that a test can read while a server
-// writes to it.
-type syncLogBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *syncLogBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *syncLogBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // startServer starts a gRPC health service that is protected by the unary and
@@ -101,7 +82,7 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 	chain := loadPolicy(t, `{rules: [
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]},
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Watch]}}], when: [{key: "request.headers[x-team]", values: [ops]}]}]}`)
-	var log syncLogBuffer
+	var log testutil.Buffer
 	at := startServer(t, credentials.NewTLS(ca.ServerConfig()), chain, &log)
 	for _, c := range []struct {
 		name         string
@@ -140,7 +121,7 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 // the client's identity and address.
 func TestDenialLogNamesClient(t *testing.T) {
 	ca := testpki.NewCA("test")
-	var log syncLogBuffer
+	var log testutil.Buffer
 	at := startServer(t, credentials.NewTLS(ca.ServerConfig()),
 		loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
 	_, err := healthpb.NewHealthClient(dial(t, at,
@@ -174,7 +155,7 @@ func TestFailsClosedWithoutTLSOrPolicies(t *testing.T) {
 		{"no source", nil, codes.PermissionDenied, "no policies are loaded"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var log syncLogBuffer
+			var log testutil.Buffer
 			conn := dial(t, startServer(t, insecure.NewCredentials(), c.source, &log), insecure.NewCredentials())
 			_, err := healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{})
 			if status.Code(err) != c.want || !strings.Contains(log.String(), c.log) {

@@ -2,7 +2,6 @@ package httpauthz_test
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,13 +13,13 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
-	"sync"
 	"testing"
 	"testing/fstest"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
@@ -47,26 +46,6 @@ func loadPolicies(t testing.TB, rules ...string) authz.Chain {
 	return chain
 }
 
-// A syncLogBuffer is a log destination that a test can read while a server
-// writes to it.
-type syncLogBuffer struct {
-	mu sync.Mutex
-	bytes.Buffer
-}
-
-func (l *syncLogBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.Buffer.Write(p)
-}
-
-func (l *syncLogBuffer) readAndReset() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	defer l.Reset()
-	return l.String()
-}
-
 // echoPathHandler responds with the path and the request URI that it receives
 // from the middleware.
 var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -77,9 +56,9 @@ var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Reque
 // it with its log. The server uses TLS if ca is non-nil.
 func startServer(
 	t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source,
-) (*httptest.Server, *syncLogBuffer) {
+) (*httptest.Server, *testutil.Buffer) {
 	t.Helper()
-	log := &syncLogBuffer{}
+	log := &testutil.Buffer{}
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
 	s := httptest.NewUnstartedServer(o.Middleware(echoPathHandler, source))
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
@@ -150,7 +129,7 @@ func TestIdentityFromCertificate(t *testing.T) {
 	} {
 		s, log := startServer(t, ca, httpauthz.Options{}, loadPolicies(t, c.policy))
 		got, body := sendRequestWithClientCert(t, ca, "GET", s.URL+"/x", c.uris...)
-		if text := log.readAndReset(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
+		if text := log.Take(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
 			t.Errorf("%s for %v: %d, want %d; log %s", c.policy, c.uris, got, c.want, text)
 		}
 		if got == 403 && body != "RBAC: access denied\n" {
@@ -163,7 +142,7 @@ func TestIdentityFromCertificate(t *testing.T) {
 // certificate provides no identity, and that the log suggests Options.Identity.
 func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
-	log := &syncLogBuffer{}
+	log := &testutil.Buffer{}
 	s := httptest.NewUnstartedServer(httpauthz.Options{
 		Log: slog.New(slog.NewTextHandler(log, nil)),
 	}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
@@ -180,7 +159,7 @@ func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }()
-	if text := log.readAndReset(); response.StatusCode != http.StatusForbidden ||
+	if text := log.Take(); response.StatusCode != http.StatusForbidden ||
 		!strings.Contains(text, "Options.Identity") {
 		t.Errorf("%d %s", response.StatusCode, text)
 	}
@@ -225,7 +204,7 @@ func TestAmbiguousRequestsCannotBypassPolicies(t *testing.T) {
 	} {
 		status, body := sendRawRequest(t, s.Listener.Addr().String(), c.request)
 		if !strings.HasPrefix(status, c.status) || c.body != "" && body != c.body {
-			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.readAndReset())
+			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.Take())
 		}
 	}
 }
@@ -295,10 +274,10 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matched, but this middleware cannot call"},
 		{custom, "/%61sked", 403, "cannot call extension providers"}, {custom, "/", 200, ""},
 	} {
-		w, log := httptest.NewRecorder(), &syncLogBuffer{}
+		w, log := httptest.NewRecorder(), &testutil.Buffer{}
 		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler,
 			c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
-		if text := log.readAndReset(); w.Code != c.want || !strings.Contains(text, c.log) ||
+		if text := log.Take(); w.Code != c.want || !strings.Contains(text, c.log) ||
 			w.Code == 200 && text != "" {
 			t.Errorf("%v %s: %d, want %d; log %s", c.source, c.path, w.Code, c.want, text)
 		}

@@ -11,7 +11,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // A meshFixture is the YAML form of a Mesh in the fixture files.
@@ -97,7 +97,7 @@ func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 				out.WriteString("\n-- answer --\n" + strings.TrimSuffix(formatEnforcement(e), "\n"))
 			}
 			out.WriteString("\n")
-			fixture.CheckGoldenFile(t, file, string(raw), out.String())
+			golden.Check(t, file, out.String())
 		})
 	}
 	if ran < len(files) {

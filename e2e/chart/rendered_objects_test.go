@@ -2,10 +2,8 @@ package chart
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
@@ -23,9 +21,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/charts"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata/*.golden.yaml")
 
 const (
 	releaseName      = "demo"
@@ -73,20 +70,7 @@ func TestExamplesMatchGolden(t *testing.T) {
 			checkObjectsConsistent(t, objects)
 			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" +
 				regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
-			golden := filepath.Join("testdata", name+".golden.yaml")
-			if *update {
-				if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
-					t.Fatal(err)
-				}
-				return
-			}
-			want, err := os.ReadFile(golden)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got != string(want) {
-				t.Errorf("%s differs; look at it and run with -update. Got\n%s", golden, got)
-			}
+			golden.Check(t, filepath.Join("testdata", name+".golden.yaml"), got)
 		})
 	}
 }

@@ -3,11 +3,9 @@ package fake
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -15,10 +13,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
-
-var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
 
 // TestFaultTestXDSConfigIsUpToDate verifies that the saved xDS configuration
 // for the fault injection tests, ../faults/testdata/mesh.json, is up to date.
@@ -31,7 +28,7 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
 	if os.Getenv(childEnvVar) == "" {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFaultTestXDSConfigIsUpToDate$",
-			fmt.Sprint("-update=", *update))
+			fmt.Sprint("-update=", golden.Updating()))
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
@@ -73,14 +70,5 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 		got.WriteString("]\n")
 	}
 	got.WriteString("}\n")
-	if *update {
-		testutil.NoError(t, os.WriteFile(dir+file, got.Bytes(), 0o600))
-	}
-	want := strings.Split(read(file), "\n")
-	for i, line := range strings.Split(got.String(), "\n") {
-		if i >= len(want) || line != want[i] {
-			t.Fatalf("istiod makes something else of mesh.yaml than %s says in line %d: run this test with -update\n%s",
-				file, i+1, line)
-		}
-	}
+	golden.Check(t, dir+file, got.String())
 }

@@ -1,16 +1,14 @@
 package istiod
 
 import (
-	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+)
 
 // A policyFieldTestCase is a list of test values for one AuthorizationPolicy
 // field. Its name becomes part of the name of the policy that is generated from
@@ -409,19 +407,7 @@ func generatePolicyCorpus() map[string]string {
 // are up to date. They are committed, so that people can read them and other
 // tests can use them directly.
 func TestGeneratedPolicyCorpusIsUpToDate(t *testing.T) {
-	for name, want := range generatePolicyCorpus() {
-		file := filepath.Join("testdata", "corpus", name)
-		if *update {
-			if err := os.WriteFile(file, []byte(want), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		got, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if string(got) != want {
-			t.Errorf("%s is not what the tables make: run with -update", file)
-		}
+	for name, text := range generatePolicyCorpus() {
+		golden.Check(t, filepath.Join("testdata", "corpus", name), text)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // testMeshes returns the mesh configurations under which the sample policies
@@ -152,16 +153,5 @@ func (d *validationMismatchesWithIstiod) checkGolden(t *testing.T) {
 			b.WriteString(object + ": " + d.reasonsByReportSection[title][object] + "\n")
 		}
 	}
-	if *update {
-		if err := os.WriteFile(d.goldenFile, []byte(b.String()), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(d.goldenFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if b.String() != string(want) {
-		t.Errorf("%s lists other objects: run with -update and read the difference\n%s", d.goldenFile, b.String())
-	}
+	golden.Check(t, d.goldenFile, b.String())
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // startMeshAndSendTraffic starts a mesh and runs testdata/traffic.txt. It then
@@ -99,7 +100,7 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	writeIstioMetrics(&b, families)
 	writeNonStandardMetricNames(&b, families)
 	const file = "testdata/metrics.txt"
-	if *update {
+	if golden.Updating() {
 		testutil.NoError(t, os.WriteFile(file, []byte(b.String()), 0o600))
 	}
 	want, err := os.ReadFile(file)

@@ -2,7 +2,6 @@ package metrics
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -22,8 +21,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
-
-var update = flag.Bool("update", false, "rewrite testdata/*.txt that the tests write")
 
 func TestMain(m *testing.M) {
 	for _, s := range istiolog.Scopes() { // istiod's logs are verbose

@@ -16,6 +16,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // responseFramingCases is the file of test cases for upstream response framing.
@@ -68,13 +69,13 @@ func (x *caseFile) runResponseCases(
 		if last := got[len(got)-1]; !strings.HasPrefix(last, `next: 200 "next`) {
 			t.Errorf("%s: the next client gets %s", c.title, last)
 		}
-		if expectedLines := expectedLines(c); *update {
+		if expectedLines := expectedLines(c); golden.Updating() {
 			*expectedLines = got
 		} else if !slices.Equal(got, *expectedLines) {
 			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(*expectedLines, "\n"))
 		}
 	}
-	if *update {
+	if golden.Updating() {
 		x.writeCases(t, intro, cases)
 	}
 }

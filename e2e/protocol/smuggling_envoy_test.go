@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestSmugglingComparedWithEnvoy verifies that the "envoy:" lines of the case
@@ -36,7 +37,7 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 		c := cases[i]
 		switch {
 		case matchesExpectedLines(got, c.wantEnvoyResults):
-		case *update:
+		case golden.Updating():
 			c.wantEnvoyResults = got
 		default:
 			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
@@ -50,7 +51,7 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	for _, problem := range r.findAmbiguouslyFramedRequests() {
 		t.Log("Envoy: ", problem)
 	}
-	if *update {
+	if golden.Updating() {
 		x.writeCases(t, intro, cases)
 	}
 }

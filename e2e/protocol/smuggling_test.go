@@ -3,7 +3,6 @@ package protocol
 import (
 	"bufio"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -18,10 +17,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
-
-var update = flag.Bool("update", false,
-	"rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
 // A rawHTTPCase is a test case that consists of raw bytes to send and the
 // outcome that is expected from gowaypoint and from Envoy.
@@ -128,7 +125,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	n := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
 	for i, got := range sendCases(t, n, r, cases, x.sendBytesAndSummarizeResponses) {
 		c := cases[i]
-		if *update {
+		if golden.Updating() {
 			c.wantWaypointResults = got
 		} else if strings.Join(got, "\n") != strings.Join(c.wantWaypointResults, "\n") {
 			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
@@ -138,7 +135,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	for _, problem := range r.findAmbiguouslyFramedRequests() {
 		t.Error(problem)
 	}
-	if *update {
+	if golden.Updating() {
 		x.writeCases(t, intro, cases)
 	}
 }
@@ -147,7 +144,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 // wait. With -update the tests run sequentially, because they write the same
 // files.
 func (x *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
-	if !*update {
+	if !golden.Updating() {
 		t.Parallel()
 	}
 }

@@ -2,11 +2,12 @@ package cli
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 const cliReferenceIntro = `# Command-line reference
@@ -85,12 +86,5 @@ func TestCLIReference(t *testing.T) {
 	want := cliReferenceIntro + "\n## Commands\n\n| Command | Purpose |\n|---|---|\n" + index.String() +
 		"\n## Shared flags\n\n| Flag | Description |\n|---|---|\n" + strings.Join(slices.Compact(shared), "") +
 		sections.String()
-	if *update {
-		if err := os.WriteFile(file, []byte(want), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if got, err := os.ReadFile(file); err != nil || string(got) != want {
-		t.Errorf("%s is out of date (read error: %v); run this test with -update", file, err)
-	}
+	golden.Check(t, file, want)
 }

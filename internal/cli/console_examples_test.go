@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"flag"
 	"io"
 	"path/filepath"
 	"slices"
@@ -10,9 +9,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil/consoletest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite what the examples of the documents and of testdata print")
 
 // TestConsoleExamples runs the console examples in the documentation and
 // verifies their output. It also runs the fixtures in testdata/authz, which
@@ -40,7 +38,7 @@ func TestConsoleExamples(t *testing.T) {
 				root.SetOut(stdout)
 				root.SetErr(stderr)
 				return execute(context.Background(), root)
-			}, *update)
+			}, golden.Updating())
 		})
 	}
 }

@@ -5,14 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -78,34 +75,6 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 	}
 }
 
-// A syncBuffer is a buffer that is safe for concurrent reads and writes.
-type syncBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (o *syncBuffer) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.buf.Write(p)
-}
-
-func (o *syncBuffer) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.buf.String()
-}
-
-func (o *syncBuffer) waitFor(t *testing.T, text string) {
-	t.Helper()
-	testutil.Eventually(t, strconv.Quote(text), func() error {
-		if printed := o.String(); !strings.Contains(printed, text) {
-			return fmt.Errorf("the output is:\n%s", printed)
-		}
-		return nil
-	})
-}
-
 // TestDemoReloadsChangedManifests verifies that the demo loads manifests from a
 // directory, reloads them when they change, and keeps running if they are
 // invalid.
@@ -122,7 +91,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	out := &syncBuffer{}
+	out := &testutil.Buffer{}
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
@@ -136,7 +105,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	out.waitFor(t, "  listen   ")
+	out.WaitFor(t, "  listen   ")
 	_, after, _ := strings.Cut(out.String(), "  listen   ")
 	url := strings.Fields(after)[0] + "/hello"
 	post := func() int {
@@ -152,7 +121,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	if got := post(); got != 403 {
 		t.Errorf("POST: %d, want 403", got)
 	}
-	out.waitFor(t, `default/allow-get rules[0]: method is "POST", expected "GET"`)
+	out.WaitFor(t, `default/allow-get rules[0]: method is "POST", expected "GET"`)
 
 	policy := filepath.Join(dir, "policy.yaml")
 	b, err := os.ReadFile(policy)
@@ -168,14 +137,14 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 		}
 	}
 	write(strings.Replace(string(b), "methods:", "method:", 1))
-	out.waitFor(t,
+	out.WaitFor(t,
 		"document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; "+
 			"did you mean methods?")
 	if got := post(); got != 403 {
 		t.Errorf("POST under a broken file: %d, want 403 as before", got)
 	}
 	write(strings.Replace(string(b), `["GET"]`, `["GET", "POST"]`, 1))
-	out.waitFor(t, "applied manifests: 3 services, 1 policies")
+	out.WaitFor(t, "applied manifests: 3 services, 1 policies")
 	if got := post(); got != 200 {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
 	}
@@ -186,14 +155,14 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.waitFor(t, "spec.rules[0].matches[0].path.value: error parsing regexp")
+	out.WaitFor(t, "spec.rules[0].matches[0].path.value: error parsing regexp")
 	if got := post(); got != 200 {
 		t.Errorf("POST after a refused configuration: %d, want 200 as before", got)
 	}
 	if err := os.WriteFile(route, []byte(strings.Replace(testRouteYAML, "VALUE", "/nothing", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.waitFor(t, "1 policies, 1 routes")
+	out.WaitFor(t, "1 policies, 1 routes")
 	if got := post(); got != 404 {
 		t.Errorf("POST without a route: %d, want 404", got)
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // commandsTestedElsewhere lists the commands from the documentation that other
@@ -117,17 +119,17 @@ func commandsInPage(text string) (lines []string) {
 func startDemo(t *testing.T, args []string) string {
 	t.Helper()
 	out := startCommand(t, args...)
-	out.waitFor(t, "  listen   ")
+	out.WaitFor(t, "  listen   ")
 	_, after, _ := strings.Cut(out.String(), "  listen   ")
 	return strings.Fields(after)[0]
 }
 
 // startCommand runs a command until the test ends, and returns its output.
-func startCommand(t *testing.T, args ...string) *syncBuffer {
+func startCommand(t *testing.T, args ...string) *testutil.Buffer {
 	t.Helper()
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithCancel(t.Context())
-	out := &syncBuffer{}
+	out := &testutil.Buffer{}
 	root := newRootCommand()
 	root.SetArgs(args)
 	root.SetOut(out)

@@ -46,9 +46,9 @@ func startReplicas(t *testing.T) (traffic []string, kubectl string) {
 }
 
 // awaitURL returns the URL that a command prints after label.
-func awaitURL(t *testing.T, out *syncBuffer, label string) string {
+func awaitURL(t *testing.T, out *testutil.Buffer, label string) string {
 	t.Helper()
-	out.waitFor(t, label)
+	out.WaitFor(t, label)
 	_, after, _ := strings.Cut(out.String(), label)
 	return strings.Fields(after)[0]
 }

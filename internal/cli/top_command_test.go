@@ -22,7 +22,7 @@ import (
 
 // runTop runs "waypoint top" with args and returns the output that it wrote to
 // out.
-func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) string {
+func runTop(ctx context.Context, t *testing.T, out *testutil.Buffer, args ...string) string {
 	t.Helper()
 	root := newRootCommand()
 	root.SetOut(out)
@@ -38,7 +38,7 @@ func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) 
 func TestTopShowsLiveTraffic(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	ctx, cancel := context.WithCancel(context.Background())
-	out := &syncBuffer{}
+	out := &testutil.Buffer{}
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
@@ -51,7 +51,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	out.waitFor(t, "census")
+	out.WaitFor(t, "census")
 	after := func(label string) string {
 		_, rest, _ := strings.Cut(out.String(), label)
 		return strings.Trim(strings.Fields(rest)[0], ",")
@@ -77,7 +77,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	defer front.Close()
 
 	var w top.IntervalStats
-	if err := json.Unmarshal([]byte(runTop(ctx, t, &syncBuffer{}, "--admin", front.URL, "--once", "--json",
+	if err := json.Unmarshal([]byte(runTop(ctx, t, &testutil.Buffer{}, "--admin", front.URL, "--once", "--json",
 		"--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	// Without --once, the command keeps printing until it is interrupted.
 	live, end := context.WithTimeout(ctx, testutil.WaitLimit)
 	defer end()
-	tables := &syncBuffer{}
+	tables := &testutil.Buffer{}
 	go func() {
 		for live.Err() == nil && strings.Count(tables.String(), "REQ/S") < 2 {
 			time.Sleep(10 * time.Millisecond)

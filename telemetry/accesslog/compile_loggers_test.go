@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,24 +39,12 @@ func fileLoggerJSON(path, fields string) string {
 		`","log_format":{"text_format_source":{"inline_string":"%RESPONSE_CODE% %REQ(:PATH)% %RESPONSE_FLAGS%\n"}}}}`
 }
 
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-func (s *syncBuffer) String() string { s.mu.Lock(); defer s.mu.Unlock(); return s.b.String() }
-
 // loggedPaths compiles a stdout logger with the given filter and logs the
 // records. It returns the space-separated paths of the records that were
 // written, and the unsupported settings that Compile reported.
 func loggedPaths(t *testing.T, filter string, records ...telemetry.Record) (paths string, unsupported []string) {
 	t.Helper()
-	out := &syncBuffer{}
+	out := &testutil.Buffer{}
 	files := NewFiles(FileOptions{Stdout: out})
 	if filter != "" {
 		filter = `"filter":` + filter + `,`
@@ -227,7 +214,7 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 }
 
 func TestJSONFormatAndStreamLoggers(t *testing.T) {
-	out, errs := &syncBuffer{}, &syncBuffer{}
+	out, errs := &testutil.Buffer{}, &testutil.Buffer{}
 	files := NewFiles(FileOptions{Stdout: out, Stderr: errs})
 	logs, unsupported := Compile([]*accesslogv3.AccessLog{
 		parseAccessLog(t,

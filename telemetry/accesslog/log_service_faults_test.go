@@ -54,7 +54,7 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 		for name, logger := range map[string]string{
 			"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON,
 		} {
-			out := &syncBuffer{}
+			out := &testutil.Buffer{}
 			s := newTestServices(t, "", ServiceOptions{
 				Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil)),
 			})
@@ -154,7 +154,7 @@ func (c *closeNotifyConn) Close() error {
 func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	for name, logger := range map[string]string{"gRPC": otelLoggerJSON, "HTTP": otelHTTPLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
-			l, c, out := listenLoopback(t), &fakeCollector{rejectedRecordsPerExport: 3}, &syncBuffer{}
+			l, c, out := listenLoopback(t), &fakeCollector{rejectedRecordsPerExport: 3}, &testutil.Buffer{}
 			defer c.serveGRPCOrHTTP(t, l, name == "HTTP")()
 			s := newTestServices(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
 			logs, r := mustCompileLoggers(t, s, strings.Replace(logger, `"0.02s"`, `"10s"`, 1)), sampleRecord()
@@ -176,7 +176,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 // service closes each stream immediately, as it does if it does not implement
 // the method or denies access.
 func TestRejectedStreamIsLogged(t *testing.T) {
-	l, out := listenLoopback(t), &syncBuffer{}
+	l, out := listenLoopback(t), &testutil.Buffer{}
 	server := grpc.NewServer() // no service is registered
 	go func() { _ = server.Serve(l) }()
 	defer server.Stop()

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"crypto/tls"
 	"crypto/x509"
-	"flag"
 	"fmt"
 	"net/netip"
 	"net/url"
@@ -17,10 +16,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite testdata/cel.txt")
 
 type headerList [][2]string
 
@@ -172,25 +170,10 @@ func TestExpressionsMatchGolden(t *testing.T) {
 			out.WriteString(line + "\n  => " + describeResult(env, line, recs[record]) + "\n")
 		}
 	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
+	if cases < 40 {
+		t.Fatalf("%s has %d cases, want at least 40", file, cases)
 	}
-	switch {
-	case cases < 40:
-		t.Errorf("only %d cases", cases)
-	case *updateGolden:
-		if err := os.WriteFile(file, []byte(out.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	case out.String() != string(want):
-		got, exp := strings.Split(out.String(), "\n"), strings.Split(string(want), "\n")
-		for i := range got {
-			if i >= len(exp) || got[i] != exp[i] {
-				t.Errorf("%s:%d: is\n%s\nwant\n%s", file, i+1, got[i], exp[min(i, len(exp)-1)])
-			}
-		}
-	}
+	golden.Check(t, file, out.String())
 }
 
 func describeResult(env *Env, expression string, r *telemetry.Record) string {

@@ -1,7 +1,6 @@
 package failures
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-)
 
-var updateDoc = flag.Bool("update", false, "write what the log says into docs/guides/troubleshooting.md")
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+)
 
 const troubleshootingDocPath = "../../docs/guides/troubleshooting.md"
 
@@ -39,7 +38,7 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 		if err := cause.UnmarshalText([]byte(m[1])); err != nil || cause.Title() != m[2] {
 			t.Errorf("%s calls %s %q, and the proxy %q (%v)", troubleshootingDocPath, m[1], m[2], cause.Title(), err)
 		}
-		if want[m[1]] != m[3] && !*updateDoc {
+		if want[m[1]] != m[3] && !golden.Updating() {
 			t.Errorf("%s says of %s\n%swant\n%s", troubleshootingDocPath, m[1], m[3], want[m[1]])
 		}
 		return strings.TrimSuffix(found, m[3]+"```\n") + want[m[1]] + "```\n"
@@ -54,7 +53,7 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 	if !slices.Equal(explained, all) {
 		t.Errorf("%s explains\n%v\nand there are\n%v", troubleshootingDocPath, explained, all)
 	}
-	if *updateDoc {
+	if golden.Updating() {
 		// Documentation is world-readable.
 		if err := os.WriteFile(troubleshootingDocPath, []byte(now), 0o644); err != nil {
 			t.Fatal(err)

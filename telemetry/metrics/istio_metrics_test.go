@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -15,10 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the golden files")
 
 var (
 	productpagePeer = &telemetry.Peer{
@@ -104,20 +102,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	conn.Close(&r)
 	conn.Close(&r) // the second Close has no effect
 
-	got := renderMetrics(t, m)
-	const file = "testdata/istio.txt"
-	if *updateGolden {
-		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("output differs from %s:\n%s", file, got)
-	}
+	golden.Check(t, "testdata/istio.txt", renderMetrics(t, m))
 }
 
 // TestMetricNamesAndLabelsMatchIstio verifies that the golden file can be

@@ -1,59 +1,28 @@
 package tracing
 
 import (
-	"bytes"
-	"log/slog"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
-
-// A logBuffer collects log output without timestamps. It is safe for concurrent
-// use.
-type logBuffer struct {
-	mu sync.Mutex
-	bytes.Buffer
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.Buffer.Write(b)
-}
-
-func (l *logBuffer) logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == slog.TimeKey {
-			return slog.Attr{}
-		}
-		return a
-	}}))
-}
-
-func (l *logBuffer) takeOutput() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	text := l.String()
-	l.Reset()
-	return text
-}
 
 // TestWarningsIncludeProviderAndCluster verifies that each tracing warning
 // names the provider, the collector's cluster and the error.
 func TestWarningsIncludeProviderAndCluster(t *testing.T) {
-	log := &logBuffer{}
+	log := &testutil.Buffer{}
 	z := startZipkin(t)
 	z.responseStatus = http.StatusForbidden
 	o := testOptions(collectorDialerTo(z.Listener.Addr().String()))
-	o.Log = log.logger()
+	o.Log = log.Logger()
 	p := NewProvider(o)
 	span := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
 	span.Finish(sampleTelemetryRecord(), "op")
 	closeProvider(t, p)
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
 	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
-		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.takeOutput()) != want {
+		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.Take()) != want {
 		t.Errorf("no line %s", want)
 	}
 
@@ -65,7 +34,7 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 			t.Fatal("Datadog is supported")
 		}
 	}
-	if got, want := log.takeOutput(),
+	if got, want := log.Take(),
 		`level=WARN msg="tracing is disabled because its configuration is not supported" provider=envoy.tracers.datadog `+
 			`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
 		t.Errorf("logged %s, want %s", got, want)
@@ -74,7 +43,7 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := log.takeOutput(),
+	if got, want := log.Take(),
 		`level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
 			zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(
 		got) !=

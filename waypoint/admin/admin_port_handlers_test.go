@@ -3,9 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"errors"
-	"flag"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -16,28 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	statsv1 "istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the golden files")
-
-func checkGolden(t *testing.T, file, got string) {
-	t.Helper()
-	file = "testdata/" + file
-	if *updateGolden {
-		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("%s: got\n%s\nwant\n%s", file, got, want)
-	}
-}
 
 // parseProtoJSON decodes a response body as istioctl does.
 func parseProtoJSON[T proto.Message](t *testing.T, body string, into T) T {
@@ -58,7 +38,7 @@ func TestClustersEndpoint(t *testing.T) {
 			h.Stats.RequestsSuccess.Add(3)
 		}
 	}
-	checkGolden(t, "clusters.txt", w.getAdminBody("/clusters"))
+	golden.Check(t, "testdata/clusters.txt", w.getAdminBody("/clusters"))
 
 	all := parseProtoJSON(t, w.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
 	if len(all.GetClusterStatuses()) != len(w.clusters.All()) {
@@ -93,9 +73,9 @@ func TestLoggingEndpoint(t *testing.T) {
 	w := newTestEnv(t)
 	level := w.adminServer.dataSources.LogLevel
 	w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, "/logging")
-	checkGolden(t, "logging.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
+	golden.Check(t, "testdata/logging.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
 
-	checkGolden(t, "logging-changed.txt",
+	golden.Check(t, "testdata/logging-changed.txt",
 		w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
 	if level.Level() != -4 {
 		t.Errorf("with one logger at debug the level is %v", level.Level())

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDumpStreamsLargeListener verifies that a listener written one chain at a
@@ -33,7 +35,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 		}
 		if i == 700 {
 			c.TransportSocket = &corev3.TransportSocket{Name: "tls",
-				ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: packAny(t, &tlsv3.DownstreamTlsContext{
+				ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: testutil.Any(&tlsv3.DownstreamTlsContext{
 					CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
 						PrivateKey: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: key}},
 					}}},
@@ -41,7 +43,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 		}
 		l.FilterChains = append(l.FilterChains, c)
 	}
-	a := packAny(t, l)
+	a := testutil.Any(l)
 	if len(a.GetValue()) <= largeMessageThresholdBytes {
 		t.Fatal("not large")
 	}
@@ -57,7 +59,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 	if err := writeConfigDump(&got, []proto.Message{section(redactResource(a))}); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := marshalProtoJSON(&adminv3.ConfigDump{Configs: []*anypb.Any{packAny(t, section(packAny(t, l)))}})
+	whole, err := marshalProtoJSON(&adminv3.ConfigDump{Configs: []*anypb.Any{testutil.Any(section(testutil.Any(l)))}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,15 +78,6 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 	}
 }
 
-func packAny(t *testing.T, m proto.Message) *anypb.Any {
-	t.Helper()
-	a, err := anypb.New(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a
-}
-
 // BenchmarkDumpLargeListener measures the memory needed to dump the listener
 // for various numbers of Services.
 func BenchmarkDumpLargeListener(b *testing.B) {
@@ -98,10 +91,7 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 					},
 				})
 			}
-			a, err := anypb.New(l)
-			if err != nil {
-				b.Fatal(err)
-			}
+			a := testutil.Any(l)
 			b.ReportAllocs()
 			for b.Loop() {
 				d := &configDumpWriter{w: new(discardWriter)}
@@ -125,12 +115,12 @@ func TestDumpHandlesLargeExtension(t *testing.T) {
 	l := &listenerv3.Listener{Name: "main_internal",
 		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
 			ConfigType: &listenerv3.Filter_TypedConfig{
-				TypedConfig: packAny(t, &hcmv3.HttpConnectionManager{StatPrefix: name}),
+				TypedConfig: testutil.Any(&hcmv3.HttpConnectionManager{StatPrefix: name}),
 			},
 		}}}}}
 	var got bytes.Buffer
 	section := &adminv3.ListenersConfigDump{
-		StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: packAny(t, l)}},
+		StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: testutil.Any(l)}},
 	}
 	if err := writeConfigDump(&got, []proto.Message{section}); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
@@ -32,10 +33,7 @@ func FuzzQueries(f *testing.F) {
 	} {
 		f.Add(s)
 	}
-	resource, err := anypb.New(&clusterv3.Cluster{Name: "a", AltStatName: "b"})
-	if err != nil {
-		f.Fatal(err)
-	}
+	resource := testutil.Any(&clusterv3.Cluster{Name: "a", AltStatName: "b"})
 	logger := slog.New(slog.DiscardHandler)
 	client, err := xdsclient.New(xdsclient.Config{ // the client is never run
 		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,

@@ -13,16 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
-)
 
-func mustAny(t *testing.T, m proto.Message) *anypb.Any {
-	t.Helper()
-	a, err := anypb.New(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a
-}
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
 
 func inlineDataSource(s string) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
@@ -56,12 +49,12 @@ func TestRedactNestedSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, socket := range map[string]*anypb.Any{
-		"message": mustAny(t, upstreamTLSWithSecrets()),
-		"typed struct": mustAny(t, &udpav1.TypedStruct{
+		"message": testutil.Any(upstreamTLSWithSecrets()),
+		"typed struct": testutil.Any(&udpav1.TypedStruct{
 			TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st,
 		}),
 	} {
-		original := mustAny(t, clusterWithTransportSocket(socket))
+		original := testutil.Any(clusterWithTransportSocket(socket))
 		before := proto.Clone(original)
 		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(original)})
 		if err != nil {
@@ -85,7 +78,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 // TestRedactKeepsResourceWithoutSecrets verifies that a resource without
 // secrets is returned as the same Any.
 func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
-	a := mustAny(t, clusterWithTransportSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
+	a := testutil.Any(clusterWithTransportSocket(testutil.Any(&tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redactResource(a) != a {
 		t.Error("a resource without secrets was encoded anew")
 	}
@@ -96,7 +89,7 @@ func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
 // show the cluster. Only the extensions in that cluster may be replaced with an
 // "undecoded" placeholder.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
-	broken := mustAny(t, clusterWithTransportSocket(&anypb.Any{
+	broken := testutil.Any(clusterWithTransportSocket(&anypb.Any{
 		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},
 	}))
 	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(broken)})
@@ -107,7 +100,7 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
 		t.Error(got)
 	}
-	nameless := mustAny(t, clusterWithTransportSocket(&anypb.Any{Value: []byte("x")}))
+	nameless := testutil.Any(clusterWithTransportSocket(&anypb.Any{Value: []byte("x")}))
 	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(nameless)})
 	if err != nil || !strings.Contains(string(js), typeURLPrefix+"envoy.config.cluster.v3.Cluster") {
 		t.Errorf("%s, %v", js, err)

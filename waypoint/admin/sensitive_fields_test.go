@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestEverySensitiveFieldIsRedacted verifies that every sensitive field of
@@ -30,12 +32,12 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 			m := mt.New()
 			fillWithSecret(m, fd, 4)
 			for form, a := range map[string]*anypb.Any{
-				"message": mustAny(t, m.Interface()),
-				"JSON": mustAny(t, &udpav1.TypedStruct{
+				"message": testutil.Any(m.Interface()),
+				"JSON": testutil.Any(&udpav1.TypedStruct{
 					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()),
 					Value:   protoToStructpb(t, m.Interface()),
 				}),
-				"new JSON": mustAny(t, &xdsv3.TypedStruct{
+				"new JSON": testutil.Any(&xdsv3.TypedStruct{
 					TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()),
 					Value:   protoToStructpb(t, m.Interface()),
 				}),

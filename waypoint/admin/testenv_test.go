@@ -13,7 +13,6 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -63,7 +62,7 @@ type testEnv struct {
 	secrets                 *identity.SecretStore
 	unsupportedConfigReport atomic.Pointer[config.UnsupportedConfigReport]
 	adminServer             *Server
-	log                     *lockedBuffer
+	log                     *testutil.Buffer
 
 	mu        sync.Mutex
 	resources config.Resources
@@ -86,7 +85,7 @@ const rejectedListenerName = "bad"
 func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	w := &testEnv{
 		t: t, sentResources: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}),
-		log:        &lockedBuffer{},
+		log:        &testutil.Buffer{},
 		drainCalls: make(chan bool, 1), quitCalls: make(chan struct{}, 1), reopenLogsResult: make(chan error, 1),
 	}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
@@ -376,24 +375,6 @@ func (w *testEnv) expectStatus(status int, method, path string) string {
 		w.t.Errorf("%s %s: status %d, want %d: %s", method, path, a.status, status, a.body)
 	}
 	return a.body
-}
-
-// A lockedBuffer is a log buffer that is safe for concurrent use.
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf strings.Builder
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.String()
 }
 
 // unknownExtensionListener returns a listener with an extension whose type is

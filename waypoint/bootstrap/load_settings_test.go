@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -14,12 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"google.golang.org/protobuf/encoding/protojson"
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // A fixtureSection is one section of a test file in testdata. A section starts
 // with a line of the form "-- name --".
@@ -87,13 +85,7 @@ func TestFixtures(t *testing.T) {
 				input.WriteString(s.text)
 			}
 			got := input.String() + strings.ReplaceAll(loadAndFormatBootstrap(t, o), o.RootDir, "ROOT")
-			if *updateGolden {
-				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			} else if got != string(raw) {
-				t.Errorf("got\n%s", got)
-			}
+			golden.Check(t, file, got)
 		})
 	}
 }

@@ -16,6 +16,8 @@ import (
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // generateMeshResources returns resources for n copies of the sample Service.
@@ -65,10 +67,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 		m.Ranges = []*xdscorev3.CidrRange{
 			{AddressPrefix: fmt.Sprintf("10.%d.%d.1", 97+i/250, i%250), PrefixLen: wrapperspb.UInt32(32)},
 		}
-		action, err := anypb.New(wrapperspb.String(name))
-		if err != nil {
-			tb.Fatal(err)
-		}
+		action := testutil.Any(wrapperspb.String(name))
 		ports := m.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
 		ports.Map = map[string]*matcherv3.Matcher_OnMatch{"5000": {OnMatch: &matcherv3.Matcher_OnMatch_Action{
 			Action: &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: action},

@@ -1,17 +1,15 @@
 package config
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // TestFixtures runs the fixtures in testdata. A fixture starts with a
 // description, which is followed by sections:
@@ -70,7 +68,7 @@ func runFixture(t *testing.T, file string) {
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
 	}
 	got := strings.TrimRight(out.String(), "\n") + "\n"
-	if *updateGolden {
+	if golden.Updating() {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}

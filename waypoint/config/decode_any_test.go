@@ -9,8 +9,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestTypedStructStaysStructEvenIfProtoTypeIsRegistered verifies that a filter
@@ -40,10 +41,7 @@ func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := anypb.New(&udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: value})
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := testutil.Any(&udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: value})
 	e, err := decodeAny(a)
 	if err != nil || e.TypeName != name || !proto.Equal(e.Message, value) {
 		t.Errorf("%+v, %v", e, err)

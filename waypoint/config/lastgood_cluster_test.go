@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -76,7 +77,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	c.Compile(res)
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		tls := &corev3.TransportSocket{Name: "tls",
-			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: testutil.Any(&tlsv3.UpstreamTlsContext{
 				CommonTlsContext: &tlsv3.CommonTlsContext{
 					ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
 						ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "file-root:/missing.pem"}},
@@ -153,7 +154,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	c.Compile(res)
 	editResource(t, res.Clusters, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{Name: "tls",
-			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: testutil.Any(&tlsv3.UpstreamTlsContext{
 				CommonTlsContext: &tlsv3.CommonTlsContext{
 					ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
 						ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}},
@@ -181,14 +182,14 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 // client certificate in the named secret.
 func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
-		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
+		inner := testutil.Any(&tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: certificate}},
 			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{
 				ValidationContext: &tlsv3.CertificateValidationContext{
 					TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "root"}}},
 			}}})
 		m.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream",
-			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t,
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: testutil.Any(
 				&internalv3.InternalUpstreamTransport{
 					PassthroughMetadata: []*internalv3.InternalUpstreamTransport_MetadataValueSource{{
 						Kind: &metadatav3.MetadataKind{

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -45,7 +46,7 @@ func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.Htt
 			}
 			found = true
 			change(m)
-			f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(p.t, m)}
+			f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(m)}
 		}
 	})
 	if !found {
@@ -78,7 +79,7 @@ func newHTTPFilter(t *testing.T, name string, config *anypb.Any) *hcmv3.HttpFilt
 func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv3.HttpFilter {
 	t.Helper()
 	return newHTTPFilter(t, name,
-		mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
+		testutil.Any(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
 			name: {
 				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
 				Principals:  []*rbacv3.Principal{principal},
@@ -149,7 +150,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 		},
 		"policy without its rest": {none, prependFilters(typo, newDenyFilter(t, "new", anyPrincipal))},
 		"a policy that is none": {
-			none, prependFilters(newHTTPFilter(t, "broken", mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{}}))),
+			none, prependFilters(newHTTPFilter(t, "broken", testutil.Any(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{}}))),
 		},
 		"a refusal beside a route that is not supported": {some,
 			prependRoutes(directResponseRoute("/secret", 403), &routev3.Route{
@@ -251,7 +252,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			}), nil,
 		},
 		"it has policy of its own": {prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
-			r.TypedPerFilterConfig = map[string]*anypb.Any{"x": mustAny(t, &httprbacv3.RBACPerRoute{})}
+			r.TypedPerFilterConfig = map[string]*anypb.Any{"x": testutil.Any(&httprbacv3.RBACPerRoute{})}
 		})), nil},
 		"it would go to a subset": {
 			prependRoutes(invalidRegexRoute(func(r *routev3.Route) {

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
@@ -23,20 +23,11 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-func mustAny(t *testing.T, m proto.Message) *anypb.Any {
-	t.Helper()
-	a, err := anypb.New(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a
-}
-
 // newEmptyFilterConfigOfType returns an empty TypedStruct configuration of the
 // named type.
 func newEmptyFilterConfigOfType(t *testing.T, name string) *anypb.Any {
 	t.Helper()
-	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
+	return testutil.Any(&xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
 }
 
 func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
@@ -45,7 +36,7 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 		StatPrefix:     "x",
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{Name: "r"}},
 		HttpFilters: append(fs, &hcmv3.HttpFilter{Name: "router",
-			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustAny(t, &routerv3.Router{})}}),
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: testutil.Any(&routerv3.Router{})}}),
 	}
 	opt := fakeOptions()
 	opt.FilterRegistry = builtin.NewFilterRegistry(builtin.Dependencies{Stats: &metrics.Stats{},
@@ -53,7 +44,7 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 		LookupPeer:  func(netip.Addr) *telemetry.Peer { return nil }})
 	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
 		Filters: []*listenerv3.Filter{
-			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(t, hcm)}}}})
+			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(hcm)}}}})
 	return ch.runtimeChain.ConfigErr
 }
 

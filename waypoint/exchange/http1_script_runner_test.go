@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -26,6 +25,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -39,8 +39,6 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
 // TestScriptedHTTP1Connections runs the test scripts in testdata/*.txt, with
 // simulated time. Each test case starts with a "#" line, and describes one
@@ -94,12 +92,12 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 			}
 			t.Run(strings.TrimSpace(s[1:strings.IndexByte(s, '\n')]), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { sections[i] = play(t, s) })
-				if sections[i] != s && !*updateGolden {
+				if sections[i] != s && !golden.Updating() {
 					t.Errorf("%s: want\n%s\ngot\n%s", file, s, sections[i])
 				}
 			})
 		}
-		if *updateGolden {
+		if golden.Updating() {
 			if err := os.WriteFile(file, []byte(strings.Join(sections, "")), 0o644); err != nil {
 				t.Fatal(err)
 			}

@@ -16,8 +16,8 @@ import (
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -57,10 +57,7 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 			return local, nil
 		}, nil
 	}})
-	config, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	config := testutil.Any(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/"})
 	tracer, _, err := p.Tracer(&hcmv3.HttpConnectionManager_Tracing{
 		Provider: &tracev3.Tracing_Http{ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config}},
 	}, tracing.DefaultRequestID)

@@ -2,7 +2,6 @@ package h1
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -11,10 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the expectations in testdata")
 
 // TestParserFixtures runs the cases in testdata/*.txt. A case consists of a
 // title ("## ..."), a description, options ("with ..."), the input, "----" and
@@ -57,11 +55,11 @@ func runFixtureFile(t *testing.T, file string) {
 				title, apart, got)
 		}
 		parts[i+1] = body + "\n----\n" + got
-		if want = strings.TrimRight(want, "\n"); !*updateGolden && want != strings.TrimRight(got, "\n") {
+		if want = strings.TrimRight(want, "\n"); !golden.Updating() && want != strings.TrimRight(got, "\n") {
 			t.Errorf("%s: got\n%s\nwant\n%s", title, got, want)
 		}
 	}
-	if *updateGolden {
+	if golden.Updating() {
 		if err = os.WriteFile(file, []byte(strings.Join(parts, "\n## ")), 0o644); err != nil {
 			t.Fatal(err)
 		}

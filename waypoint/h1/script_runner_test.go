@@ -3,8 +3,6 @@ package h1
 import (
 	"cmp"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -14,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -35,31 +34,7 @@ import (
 //
 // The indented lines are the expected output. The -update flag rewrites them.
 func TestScriptedConnections(t *testing.T) {
-	files, err := filepath.Glob("testdata/scenes/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no scenes", err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		parts := strings.Split(string(text), "\n# ")
-		for i, want := range parts[1:] {
-			title, _, _ := strings.Cut(want, "\n")
-			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScript(t, want) })
-				if got := parts[i+1]; got != want && !*updateGolden {
-					t.Errorf("got\n%s\nwant\n%s", got, want)
-				}
-			})
-		}
-		if *updateGolden {
-			if err := os.WriteFile(file, []byte(strings.Join(parts, "\n# ")), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
+	golden.RunScripts(t, "testdata/scenes/*.txt", runScript)
 }
 
 // runScript runs one test script. It returns the script with its expected

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"log/slog"
@@ -23,11 +22,10 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
 // TestFixtures runs the scripts in testdata/*.txt. Each section that starts
 // with "#" uses one connection, which is a server or a client depending on the
@@ -53,31 +51,8 @@ func TestFixtures(t *testing.T) {
 		}
 		var got string
 		synctest.Test(t, func(t *testing.T) { got = runFixtureFile(t, file, string(text)) })
-		if got == string(text) {
-			continue
-		}
-		if *updateGolden {
-			if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-				t.Fatal(err)
-			}
-			continue
-		}
-		t.Errorf("%s: %s", file, firstDifference(string(text), got))
+		golden.Check(t, file, got)
 	}
-}
-
-func firstDifference(want, got string) string {
-	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
-	title := ""
-	for i := range min(len(w), len(g)) {
-		if strings.HasPrefix(w[i], "#") {
-			title = w[i]
-		}
-		if w[i] != g[i] {
-			return fmt.Sprintf("line %d, in %q\nwant %s\ngot  %s", i+1, title, w[i], g[i])
-		}
-	}
-	return "one is longer than the other"
 }
 
 // runFixtureFile runs the script in text and returns it with the expected

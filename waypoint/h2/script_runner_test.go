@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestScriptedConnections runs the HTTP/2 test scripts in
@@ -35,31 +35,7 @@ import (
 // byte. Each test case must end with the connection closed and all counters at
 // zero.
 func TestScriptedConnections(t *testing.T) {
-	files, err := filepath.Glob("testdata/scenes/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal("no scenes", err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		parts := strings.Split(string(text), "\n# ")
-		for i, want := range parts[1:] {
-			title, _, _ := strings.Cut(want, "\n")
-			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScript(t, want) })
-				if got := parts[i+1]; got != want && !*updateGolden {
-					t.Errorf("%s\nthe whole scene:\n%s", firstDifference("# "+want, "# "+got), got)
-				}
-			})
-		}
-		if *updateGolden {
-			if err := os.WriteFile(file, []byte(strings.Join(parts, "\n# ")), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
+	golden.RunScripts(t, "testdata/scenes/*.txt", runScript)
 }
 
 // runScript runs the test script in text and returns it with the expected

@@ -33,8 +33,8 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	ca, cfg := startCA(t)
 	odd := unparsableCert(t, newTestCA(t, "odd", nil).pem)
 	ca.withLock(func() { ca.extraRoots = odd })
-	var log logBuffer
-	cfg.Log = log.logger()
+	var log testutil.Buffer
+	cfg.Log = log.Logger()
 	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir, Log: cfg.Log}))
 	testutil.WaitFor(t, "a certificate", func() bool {
 		return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)

@@ -23,8 +23,8 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			// The test generates the events.
 			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error)
-			var log logBuffer
-			w := NewStore(StoreOptions{FileReloadDebounce: given, Log: log.logger()}).watcher
+			var log testutil.Buffer
+			w := NewStore(StoreOptions{FileReloadDebounce: given, Log: log.Logger()}).watcher
 			defer w.close()
 			w.started, w.inotify = true, &inotify
 			go w.run(w.inotify)
@@ -49,7 +49,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			writeFile(t, nil, late, "a.pem")
 			inotify.Errors <- fsnotify.ErrEventOverflow
 			readAfter("lost events", quiet)
-			log.wantLines(t, "watching files…overflow")
+			wantLines(t, &log, "watching files…overflow")
 			if got := inotify.WatchList(); !slices.Equal(got, []string{late}) {
 				t.Errorf("watched: %q; want the folder that came late", got)
 			}
@@ -57,7 +57,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			close(inotify.Events)
 			close(inotify.Errors)
 			readAfter("inotify has ended", 10*time.Second-time.Since(start))
-			log.wantLines(t)
+			wantLines(t, &log)
 			advanceTime(2*time.Hour + time.Second)
 			if n := reads.Load(); n != 720 {
 				t.Errorf("read %d times in two hours, want 720", n)
@@ -73,8 +73,8 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 // inotify instance, because the number per user is limited. A closed watcher
 // must not open one.
 func TestWatcherSharesInotifyInstance(t *testing.T) {
-	var log logBuffer
-	w := newFileWatcher(time.Second, log.logger())
+	var log testutil.Buffer
+	w := newFileWatcher(time.Second, log.Logger())
 	defer w.close()
 	dirs := []string{t.TempDir(), t.TempDir()}
 	w.watch([]string{filepath.Join(dirs[0], "a.pem")}, func() {})
@@ -83,9 +83,9 @@ func TestWatcherSharesInotifyInstance(t *testing.T) {
 	if got := slices.Sorted(slices.Values(first.WatchList())); w.inotify != first || !slices.Equal(got, dirs) {
 		t.Errorf("the first inotify watches %q, want %q", got, dirs)
 	}
-	log.wantLines(t)
+	wantLines(t, &log)
 
-	closed := newFileWatcher(time.Second, log.logger())
+	closed := newFileWatcher(time.Second, log.Logger())
 	closed.close()
 	closed.watch(dirs, func() {})
 	if closed.inotify != nil {

@@ -24,7 +24,7 @@ func TestFileSecretErrors(t *testing.T) {
 	}
 	wantError(t, os.Truncate(filepath.Join(root, "large.pem"), 4<<20), "")
 	wantError(t, os.Truncate(filepath.Join(root, "too-large.pem"), 4<<20+1), "")
-	s := newFilePollingStore(t, root, &logBuffer{})
+	s := newFilePollingStore(t, root, &testutil.Buffer{})
 	for name, want := range map[string]string{
 		"file-cert:cert.pem~key.pem":  "",
 		"file-cert:none.pem~key.pem":  "none.pem: no such file",
@@ -47,18 +47,18 @@ func TestFileSecretErrors(t *testing.T) {
 // exists.
 func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log logBuffer
+		var log testutil.Buffer
 		s := newFilePollingStore(t, t.TempDir(), &log)
 		const name = "file-root:ca.pem"
 		s.MarkSecretRequired(name)
 		s.MarkSecretRequired(name)
-		log.wantLines(t, "failed to read a secret…kept=false")
+		wantLines(t, &log, "failed to read a secret…kept=false")
 		writeFile(t, newTestCA(t, "web", nil).pem, s.rootDir, "ca.pem")
 		advanceTime(fileResyncInterval)
-		log.wantLines(t)
+		wantLines(t, &log)
 		writeFile(t, []byte("rubbish"), s.rootDir, "ca.pem")
 		advanceTime(fileResyncInterval)
-		log.wantLines(t, "failed to read a secret…kept=true")
+		wantLines(t, &log, "failed to read a secret…kept=true")
 		checkTrustedRootNames(t, s, name, "web")
 	})
 }
@@ -101,20 +101,20 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 		{rootCertFile, []byte("rubbish"), "no PEM certificate"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var log logBuffer
+			var log testutil.Buffer
 			root := t.TempDir()
 			mountFiles(t, root, generateWorkloadCertFiles(t, newTestCA(t, "mesh", nil)))
-			s := runSourceUntilTestEnds(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.logger()})),
+			s := runSourceUntilTestEnds(t, testutil.Must(NewSource(SourceConfig{RootDir: root, Log: log.Logger()})),
 				newFilePollingStore(t, root, &log))
 			synctest.Wait()
-			log.wantLines(t)
+			wantLines(t, &log)
 			first := workloadCertSerialNumber(s)
 			removeFile(t, root, fileMountedDir, c.file)
 			if c.data != nil {
 				writeFile(t, c.data, root, fileMountedDir, c.file)
 			}
 			advanceTime(fileResyncInterval)
-			log.wantLines(t, "keeping the previous one…"+c.err)
+			wantLines(t, &log, "keeping the previous one…"+c.err)
 			checkTrustedRootNames(t, s, TrustBundleSecretName, "mesh")
 			if first == "" || workloadCertSerialNumber(s) != first {
 				t.Errorf("%s: the certificate was %q and is %q", c.file, first, workloadCertSerialNumber(s))
@@ -127,7 +127,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 // updates its store after Run has returned.
 func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFilePollingStore(t, t.TempDir(), &logBuffer{})
+		s := newFilePollingStore(t, t.TempDir(), &testutil.Buffer{})
 		mountFiles(t, s.rootDir, generateWorkloadCertFiles(t, newTestCA(t, "first", nil)))
 		ctx, cancel := context.WithTimeout(t.Context(), fileResyncInterval/2)
 		defer cancel()
@@ -209,7 +209,7 @@ func TestOutputCertsAreNotMistakenForMountedCerts(t *testing.T) {
 // removed.
 func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log logBuffer
+		var log testutil.Buffer
 		ca, s := newTestCA(t, "mesh", nil), newFilePollingStore(t, t.TempDir(), &log)
 		wantError(t, s.SetTrustAnchors(ca.pem), "")
 		list := ca.issueCRL(t)
@@ -222,16 +222,16 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 			}
 		}
 		writeFile(t, list, s.rootDir, istiodCRLFile)
-		watchCRL(s.rootDir, log.logger(), s)
+		watchCRL(s.rootDir, log.Logger(), s)
 		wantActive("at the start")
-		log.wantLines(t)
+		wantLines(t, &log)
 		writeFile(t, []byte("rubbish"), s.rootDir, istiodCRLFile)
 		advanceTime(fileResyncInterval)
 		wantActive("after rubbish")
-		log.wantLines(t, "failed to apply the certificate revocation list…no PEM revocation list")
+		wantLines(t, &log, "failed to apply the certificate revocation list…no PEM revocation list")
 		removeFile(t, s.rootDir, istiodCRLFile)
 		advanceTime(fileResyncInterval)
 		wantActive("without the file")
-		log.wantLines(t)
+		wantLines(t, &log)
 	})
 }

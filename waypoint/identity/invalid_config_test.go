@@ -240,10 +240,10 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 	}
 	taken := func(*tlsv3.Secret) error { t.Error("another secret was taken"); return nil }
 	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{
-		Resources: []*anypb.Any{testutil.Must(anypb.New(&tlsv3.Secret{Name: "other"}))},
+		Resources: []*anypb.Any{testutil.Any(&tlsv3.Secret{Name: "other"})},
 	}, "default", taken), `does not contain secret "default"`)
 	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{
-		Resources: []*anypb.Any{testutil.Must(anypb.New(&discoveryv3.DiscoveryResponse{}))},
+		Resources: []*anypb.Any{testutil.Any(&discoveryv3.DiscoveryResponse{})},
 	}, "default", taken), "mismatched message type")
 }
 

@@ -37,7 +37,7 @@ type csrSimulation struct {
 	ca     *fakeCAServer
 	source *csrSource
 	store  *SecretStore
-	log    logBuffer
+	log    testutil.Buffer
 
 	mu         sync.Mutex
 	caAttempts []caAttempt
@@ -57,7 +57,7 @@ func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 		ln, options := newInMemoryListener()
 		ca, cfg := startCAOn(t, ln)
 		s := &csrSimulation{ca: ca}
-		cfg.Log, cfg.CSR.Address = s.log.logger(), "localhost:15012"
+		cfg.Log, cfg.CSR.Address = s.log.Logger(), "localhost:15012"
 		cfg.CSR.OnRequestDone = func(latency time.Duration, err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -89,9 +89,9 @@ func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 		s.ca.withLock(func() { s.ca.responseDelay = 70 * time.Second })
 		runSourceUntilTestEnds(t, s.source, s.store)
 		advanceTime(15*time.Second - time.Millisecond)
-		s.log.wantLines(t)
+		wantLines(t, &s.log)
 		advanceTime(time.Millisecond)
-		s.log.wantLines(t, "waiting for the CA to sign the certificate…10m0s")
+		wantLines(t, &s.log, "waiting for the CA to sign the certificate…10m0s")
 		advanceTime(55 * time.Second)
 		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
 		if n := s.ca.requestCount(); n != 1 {
@@ -242,7 +242,7 @@ func TestCertificateRequestLogging(t *testing.T) {
 		s.ca.withLock(func() { s.ca.nextErrors = []error{errUnauthenticated, errUnauthenticated} })
 		runSourceUntilTestEnds(t, s.source, s.store)
 		advanceTime(time.Minute)
-		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
+		wantLines(t, &s.log, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
 			"failed to get a workload certificate…failures=2",
 			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID,
 				findSecretStatus(s.store, WorkloadCertSecretName).Chain[0].SerialNumber))
@@ -250,13 +250,13 @@ func TestCertificateRequestLogging(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.identityOverride = clientID })
 		wantError(t, s.renew(t.Context()), "")
-		s.log.wantLines(t, "a different identity…requested="+waypointID+" issued="+clientID,
+		wantLines(t, &s.log, "a different identity…requested="+waypointID+" issued="+clientID,
 			"certificate issued…identity="+clientID)
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.port = caPlaintextPort
 		testutil.Must(s.source.transportCredentials())
-		s.log.wantLines(t, "WARN…connecting to the CA without TLS")
+		wantLines(t, &s.log, "WARN…connecting to the CA without TLS")
 	})
 }
 
@@ -388,7 +388,7 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.outputDir = filepath.Join(s.source.rootDir, "out")
 		wantError(t, s.renew(t.Context()), "")
-		s.log.wantLines(t, "certificate issued")
+		wantLines(t, &s.log, "certificate issued")
 		read := func(name string) []byte { return testutil.Must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
 		pair, _, err := parseKeyPair(read(certChainFile), read(keyFile))
 		wantError(t, err, "")
@@ -399,7 +399,7 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 
 		s.source.outputDir = filepath.Join(s.source.rootDir, defaultTokenFile)
 		wantError(t, s.renew(t.Context()), "")
-		s.log.wantLines(t, "failed to write certificates to OUTPUT_CERTS", "certificate issued")
+		wantLines(t, &s.log, "failed to write certificates to OUTPUT_CERTS", "certificate issued")
 	})
 }
 

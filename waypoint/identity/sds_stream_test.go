@@ -28,7 +28,7 @@ import (
 
 func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryResponse {
 	return &discoveryv3.DiscoveryResponse{
-		VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Must(anypb.New(sec))},
+		VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Any(sec)},
 	}
 }
 
@@ -95,15 +95,15 @@ func TestSDSReconnectDelays(t *testing.T) {
 		go func() { _ = server.Serve(ln) }() // returns after Stop
 		defer server.Stop()
 
-		var log logBuffer
+		var log testutil.Buffer
 		store := NewStore(StoreOptions{})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		wantError(t, (&sdsSource{socketPath: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
-		wantError(t, (&sdsSource{socketPath: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store),
+		wantError(t, (&sdsSource{socketPath: "/socket", log: log.Logger(), dialOptions: options}).Run(ctx, store),
 			"context canceled")
 		wantError(t, store.SecretError(WorkloadCertSecretName), "")
-		log.wantLines(t, logged...)
+		wantLines(t, &log, logged...)
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if len(a.requestTimes) != len(steps)+1 {
@@ -189,8 +189,8 @@ func TestSDSAckAndNack(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var log logBuffer
-			got, err := (&sdsSource{log: log.logger()}).streamSecret(t.Context(), &c.stream, "a",
+			var log testutil.Buffer
+			got, err := (&sdsSource{log: log.Logger()}).streamSecret(t.Context(), &c.stream, "a",
 				func(*tlsv3.Secret) error { return nil })
 			wantError(t, err, c.err)
 			if got != c.got || !slices.Equal(c.stream.sentRequests, c.sent) {

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
@@ -127,7 +126,7 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 				return status.Errorf(codes.InvalidArgument,
 					"workload is not authorized for the requested identities %q", name)
 			}
-			response.Resources = append(response.Resources, testutil.Must(anypb.New(secrets[name])))
+			response.Resources = append(response.Resources, testutil.Any(secrets[name]))
 		}
 		if err := stream.Send(response); err != nil {
 			return err
@@ -161,7 +160,7 @@ func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: TrustBundleSecretName,
 		Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
 			CustomValidatorConfig: &corev3.TypedExtensionConfig{
-				Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config)),
+				Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Any(config),
 			},
 		}}}
 }

@@ -103,20 +103,20 @@ func TestSecretChangeDetection(t *testing.T) {
 // configuration needs it.
 func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	var log logBuffer
-	s := NewStore(StoreOptions{Log: log.logger()})
+	var log testutil.Buffer
+	s := NewStore(StoreOptions{Log: log.Logger()})
 	s.MarkXDSSecretRemoved(WorkloadCertSecretName)
 	wantError(t, s.SecretError(WorkloadCertSecretName), "not received yet")
 	s.MarkXDSSecretRemoved("never sent")
 	wantError(t, s.SecretError("never sent"), "removed by the control plane")
-	log.wantLines(t)
+	wantLines(t, &log)
 
 	wantError(t, s.SetTrustAnchors(ca.pem), "")
 	for _, name := range []string{"back again", "dropped", "kept"} {
 		wantError(t, s.SetXDSSecret(name, "1", newTrustAnchorSecret(name, ca.pem, nil)), "")
 	}
 	s.MarkXDSSecretRemoved("back again")
-	log.wantLines(t, `istiod removed a secret…secret="back again"`)
+	wantLines(t, &log, `istiod removed a secret…secret="back again"`)
 	wantError(t, s.SetXDSSecret("back again", "2", newTrustAnchorSecret("back again", ca.pem, nil)), "")
 
 	wantNotified, _ := recordNotifications(t, s)

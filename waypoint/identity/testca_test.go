@@ -9,14 +9,12 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
-	"log/slog"
 	"math/big"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -100,36 +98,12 @@ func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})
 }
 
-// A logBuffer collects log output. It is safe to read while it is being
-// written.
-type logBuffer struct {
-	mu sync.Mutex
-	b  strings.Builder
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
-
 // wantLines verifies the lines that were logged since the previous call. Each
 // element of texts is the pattern for one line. A pattern consists of fragments
 // separated by "…", and the line must contain all of them.
-func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
+func wantLines(t testing.TB, log *testutil.Buffer, texts ...string) {
 	t.Helper()
-	l.mu.Lock()
-	all := l.b.String()
-	l.b.Reset()
-	l.mu.Unlock()
+	all := log.Take()
 	got := slices.Collect(strings.Lines(all))
 	has := func(line, text string) bool {
 		return !slices.ContainsFunc(strings.Split(text, "…"), func(part string) bool {
@@ -137,14 +111,14 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 		})
 	}
 	if !slices.EqualFunc(got, texts, has) {
-		t.Errorf("the log has\n%swant %q", all, texts)
+		t.Errorf("log =\n%swant lines that match %q", all, texts)
 	}
 }
 
 // newFilePollingStore returns a store for use in simulated time. It does not
 // use inotify, and reloads its files every fileResyncInterval.
-func newFilePollingStore(t testing.TB, root string, log *logBuffer) *SecretStore {
-	s := NewStore(StoreOptions{RootDir: root, Log: log.logger()})
+func newFilePollingStore(t testing.TB, root string, log *testutil.Buffer) *SecretStore {
+	s := NewStore(StoreOptions{RootDir: root, Log: log.Logger()})
 	s.watcher.started = true
 	go s.watcher.run(nil)
 	t.Cleanup(s.Close)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
@@ -24,8 +24,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"sigs.k8s.io/yaml"
 )
-
-var updateGoldenFiles = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
 
 // TestFixtures runs testdata/*.txt. Lines that start with "#" are comments. "==
 // config" starts a route configuration in YAML, and "== notes" or "== error"
@@ -109,7 +107,7 @@ func runFixture(t *testing.T, name string) {
 		default:
 			t.Fatalf("%s: unknown block %q", name, b.kind)
 		}
-		if !*updateGoldenFiles && got != b.body() {
+		if !golden.Updating() && got != b.body() {
 			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), b.body(), got)
 		}
 		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.comment, b.kind, got)
@@ -117,7 +115,7 @@ func runFixture(t *testing.T, name string) {
 	if fail != nil {
 		t.Errorf("%s: a configuration failed and the fixture does not expect it: %v", name, fail)
 	}
-	if *updateGoldenFiles {
+	if golden.Updating() {
 		if err := os.WriteFile(name, []byte(strings.TrimSuffix(out.String(), "\n")), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestRuleFixtures runs the fixture named after each lint rule. A fixture has a
@@ -55,7 +56,7 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	}
 	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
 		sections["good"]
-	fixture.CheckGoldenFile(t, file, raw, got)
+	golden.Check(t, file, got)
 }
 
 func TestAllRulesAreDocumented(t *testing.T) {

@@ -1,22 +1,19 @@
 package controlplane
 
 import (
-	"flag"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
-
-var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // TestBuildMatchesGoldenFiles compares the xDS for each testdata/<name>.yaml
 // with <name>.golden. A golden file contains the routes and RBAC filters of
@@ -29,20 +26,7 @@ func TestBuildMatchesGoldenFiles(t *testing.T) {
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			got := dumpResources(t, file)
-			golden := strings.TrimSuffix(file, ".yaml") + ".golden"
-			if *update {
-				if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
-			want, err := os.ReadFile(golden)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got != string(want) {
-				t.Errorf("got:\n%s\nwant:\n%s", got, want)
-			}
+			golden.Check(t, strings.TrimSuffix(file, ".yaml")+".golden", dumpResources(t, file))
 		})
 	}
 }

@@ -1,15 +1,14 @@
 package manifests
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "rewrite the expected output in testdata")
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+)
 
 // TestLoadFixtures runs the cases in testdata/*.txt. Each "-- case --" section
 // contains manifests that are loaded together with base.yaml. The lines that
@@ -58,13 +57,7 @@ func TestLoadFixtures(t *testing.T) {
 					out.WriteString("> " + line)
 				}
 			}
-			if *update {
-				if err := os.WriteFile(file, []byte(out.String()), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			} else if out.String() != string(raw) {
-				t.Errorf("got:\n%s\nwant:\n%s", out.String(), raw)
-			}
+			golden.Check(t, file, out.String())
 		})
 	}
 }

@@ -1,7 +1,6 @@
 package builtin_test
 
 import (
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -9,11 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
-
-var updateDocs = flag.Bool("update", false, "regenerate docs/reference/envoy-filters.md")
 
 const (
 	filterReferencePath    = "../../../docs/reference/envoy-filters.md"
@@ -27,19 +25,11 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	intro, got, ok := strings.Cut(string(page), generatedSectionMarker)
+	intro, _, ok := strings.Cut(string(page), generatedSectionMarker)
 	if !ok {
 		t.Fatalf("%s does not contain %q", filterReferencePath, generatedSectionMarker)
 	}
-	want := renderFilterMarkdownTables()
-	if *updateDocs {
-		if err := os.WriteFile(filterReferencePath, []byte(intro+generatedSectionMarker+want),
-			0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if got != want {
-		t.Errorf("%s is out of date; run this test with -update. Want:\n%s", filterReferencePath, want)
-	}
+	golden.Check(t, filterReferencePath, intro+generatedSectionMarker+renderFilterMarkdownTables())
 }
 
 // renderFilterMarkdownTables returns the generated Markdown tables of the

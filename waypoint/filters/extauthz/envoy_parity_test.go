@@ -3,7 +3,6 @@ package extauthz
 import (
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
@@ -28,6 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -43,8 +43,6 @@ import (
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
-
-var updateGolden = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
 // parityCasesFile holds the test cases that the end-to-end tests compare with a
 // real Envoy. This package's results for the cases are in testdata/cases.txt,
@@ -215,25 +213,7 @@ func runParityCases(t *testing.T) {
 				abbreviateLongString(outcome))
 		}
 	}
-	const file = "testdata/cases.txt"
-	if *updateGolden {
-		if err := os.WriteFile(file, []byte(got.String()), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	is, should := strings.Split(got.String(), "\n"), strings.Split(string(want), "\n")
-	for i := range min(len(is), len(should)) {
-		if is[i] != should[i] {
-			t.Fatalf("%s:%d: run with -update and read the difference\n got %s\nwant %s", file, i+1, is[i], should[i])
-		}
-	}
-	if len(is) != len(should) {
-		t.Errorf("%s has %d lines, want %d", file, len(should), len(is))
-	}
+	golden.Check(t, "testdata/cases.txt", got.String())
 }
 
 func asJSON(t *testing.T, o jsonObject) string {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/fetch"
@@ -127,7 +128,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer server.Close()
-	log := &logBuffer{}
+	log := &testutil.Buffer{}
 	var changes atomic.Int32
 	h := newPluginManager(Options{
 		OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil)),
@@ -215,7 +216,7 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 func TestLogOmitsCredentials(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	host, log := server.Listener.Addr().String(), &logBuffer{}
+	host, log := server.Listener.Addr().String(), &testutil.Buffer{}
 	c := NewHTTPFilterCompiler(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
 	_, _ = compilePlugin(t, c, "wasm",
 		remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))

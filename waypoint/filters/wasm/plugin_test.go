@@ -8,12 +8,10 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -33,10 +31,7 @@ import (
 // in testdata.
 func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	t.Helper()
-	packed, err := anypb.New(wrapperspb.String(config))
-	if err != nil {
-		t.Fatal(err)
-	}
+	packed := testutil.Any(wrapperspb.String(config))
 	return &httpv3.Wasm{
 		Config: &wasmv3.PluginConfig{Name: "p", Configuration: packed,
 			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
@@ -48,19 +43,6 @@ func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 			}}},
 	}
 }
-
-// A logBuffer collects log output. It is safe for concurrent use.
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (w *logBuffer) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.b.Write(p)
-}
-func (w *logBuffer) String() string { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
 
 // compilePlugin compiles a plugin's filter, and waits until the plugin has
 // either started or failed.
@@ -86,15 +68,15 @@ func compilePlugin(
 	}
 }
 
-func startPlugin(t testing.TB, config string) (*httpFilter, *logBuffer) {
+func startPlugin(t testing.TB, config string) (*httpFilter, *testutil.Buffer) {
 	t.Helper()
 	return startPluginWithLimit(t, config, nil)
 }
 
 // startPluginWithLimit is like startPlugin, but sets the proxy's memory limit.
-func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *logBuffer) {
+func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *testutil.Buffer) {
 	t.Helper()
-	log := &logBuffer{}
+	log := &testutil.Buffer{}
 	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{
 		CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)),
 		MemoryLimit: memoryLimit,

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	udpav1 "github.com/cncf/xds/go/udpa/type/v1"
@@ -15,6 +14,8 @@ import (
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestRedactRemovesPullSecret verifies that the pull secret is removed from
@@ -38,10 +39,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 	}
 	for name, form := range forms {
 		extension := func(env map[string]string) []byte {
-			typed, err := anypb.New(form(plugin(env)))
-			if err != nil {
-				t.Fatal(err)
-			}
+			typed := testutil.Any(form(plugin(env)))
 			b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&corev3.TypedExtensionConfig{
 				Name: "ext", TypedConfig: typed,
 			})

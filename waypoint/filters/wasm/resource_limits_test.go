@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
@@ -169,7 +170,7 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 // TestShutdownReleasesMemory verifies that a plugin that is no longer
 // configured can finish its work, and that all its memory is then released.
 func TestShutdownReleasesMemory(t *testing.T) {
-	log := &logBuffer{}
+	log := &testutil.Buffer{}
 	h := newPluginManager(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
 	if _, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
 		t.Fatal(err)
