@@ -24,7 +24,7 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 		"everything": {policySetWithEveryClauseType(t), all, "all"},
 	} {
 		if d := c.set.Decide(c.r); d.Policy != c.want {
-			t.Errorf("%s: %+v\n%s", name, d, c.set.Explain(c.r))
+			t.Errorf("%s: Decide() = %+v, want policy %q\n%s", name, d, c.want, c.set.Explain(c.r))
 		}
 		if n := testing.AllocsPerRun(100, func() { c.set.Decide(c.r) }); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
@@ -54,7 +54,7 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 		Peer: &authz.Peer{URISANs: []string{"a", "b"}, DNSSANs: []string{"*.EXAMPLE.com"}, Subject: "CN=x"},
 	}
 	if d := set.Decide(r); !d.Allowed {
-		t.Fatal(set.Explain(r))
+		t.Fatalf("Decide() denied the request, want it allowed:\n%v", set.Explain(r))
 	}
 	if n := testing.AllocsPerRun(100, func() { set.Decide(r) }); n != 0 {
 		t.Errorf("%v allocations", n)

@@ -119,6 +119,6 @@ func TestLogRuleDoesNotAllowUnknownSourceIP(t *testing.T) {
 		t.Errorf("an address that is not known was let pass: %+v", d)
 	}
 	if d := set.Decide(&Request{SourceIP: netip.MustParseAddr("10.1.1.1")}); !d.Allowed || d.Policy != "log" {
-		t.Errorf("%+v", d)
+		t.Errorf(`Decide() = %+v, want allowed by policy "log"`, d)
 	}
 }

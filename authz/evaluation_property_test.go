@@ -422,7 +422,7 @@ func TestCompileErrors(t *testing.T) {
 	for _, c := range []Clause{(*Not)(nil), (*Header)(nil), (*Authenticated)(nil), And{&Not{(*IP)(nil)}}} {
 		if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{c}}}); err == nil ||
 			err.Error() != `policy "p": principals: nil clause` {
-			t.Errorf("%T: %v", c, err)
+			t.Errorf(`Compile() with a nil clause in %T: error = %v, want "nil clause"`, c, err)
 		}
 	}
 	empty := &MetadataIs{Path: []string{"a"}, Value: &ValueListHas{(*ValueString)(nil)}}

@@ -348,7 +348,7 @@ func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 		host := strings.ToUpper(p.Permissions[0].(*Header).Pattern.textToMatch)
 		for _, host := range []string{host, host + "d", host[1:], host[:len(host)-1]} {
 			if problem := diffIndexAndLinear(s, &Request{HTTP: true, Authority: host}); problem != "" {
-				t.Error(problem)
+				t.Errorf("the index and the linear search disagree: %v", problem)
 			}
 		}
 		if d := s.Decide(&Request{HTTP: true, Authority: host}); d.Policy != p.Name {
@@ -385,7 +385,7 @@ func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 			t.Errorf("decided by %q, not %q", d.Policy, p.Name)
 		}
 		if problem := diffIndexAndLinear(s, r); problem != "" {
-			t.Error(problem)
+			t.Errorf("the index and the linear search disagree: %v", problem)
 		}
 		headers[h.Name] = []string{"9"}
 	}
@@ -454,7 +454,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		r.FilterState = fakeFilterState{PeerPrincipal: identity}
 		for _, s := range compileRulesWithEachAction(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
-				t.Error(problem)
+				t.Errorf("the index and the linear search disagree: %v", problem)
 			}
 			if d, x := s.Decide(r), s.Explain(r); d != x.Decision {
 				t.Errorf("Decide says %+v, Explain %+v", d, x.Decision)

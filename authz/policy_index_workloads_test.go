@@ -377,7 +377,7 @@ func BenchmarkManyAlternatives(b *testing.B) {
 			miss.FilterState = fakeClientIdentityState("spiffe://cluster.local/ns/elsewhere/sa/x")
 			for outcome, r := range map[string]*authz.Request{"last": s.buildRequest(n), "none": &miss} {
 				if d := set.Decide(r); d.Allowed != (outcome == "last") {
-					b.Fatalf("%s, %s: %+v", s.name, outcome, d)
+					b.Fatalf("%s, %s: Decide() = %+v, want allowed = %v", s.name, outcome, d, outcome == "last")
 				}
 				b.Run(s.name+"/"+outcome, func(b *testing.B) {
 					b.ReportAllocs()

@@ -22,7 +22,7 @@ func TestParseSource(t *testing.T) {
 		"ns[a]-policy[x]-rule[1]-deny-due-to-bad-CUSTOM-action": {Namespace: "a", Name: "x", Rule: 1},
 	} {
 		if got, ok := ParseSource(name); !ok || got != want {
-			t.Errorf("%s: %+v, %v", name, got, ok)
+			t.Errorf("ParseSource(%q) = %+v, %v, want %+v, true", name, got, ok, want)
 		}
 	}
 	for _, name := range []string{

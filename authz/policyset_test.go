@@ -198,7 +198,7 @@ func TestSimplifyFlattensNestedClauses(t *testing.T) {
 		{&Not{And{a}}, &Not{a}},
 	} {
 		if got, err := simplifyClause(c.written); err != nil || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%#v: %#v, %v", c.written, got, err)
+			t.Errorf("simplifyClause(%#v) = %#v, %v, want %#v", c.written, got, err, c.want)
 		}
 	}
 }
@@ -214,6 +214,6 @@ func TestCompileDeepCopiesClauses(t *testing.T) {
 	r := requestWithClaim("a")
 	r.Peer, r.FilterState = &Peer{Subject: "a"}, fakeFilterState{"k": "10.0.0.1"}
 	if x := s.Explain(&r); !x.Decision.Allowed {
-		t.Error(x)
+		t.Errorf("Explain() after modifying the source clauses = %v, want allowed", x)
 	}
 }

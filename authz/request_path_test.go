@@ -171,7 +171,7 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 	}
 	x := mustCompileSet(Deny, Policy{"p", []Clause{&Path{Exact("/café")}}, []Clause{Always{}}}).Explain(r)
 	if got := x.Policies[0].Reasons[0].Got; got != `"/caf%C3%A9" or "/café" (ambiguous)` {
-		t.Error(got)
+		t.Errorf("explained path = %v, want both spellings of /café, marked as ambiguous", got)
 	}
 	tcp := *r
 	if tcp.HTTP = false; !singleClausePolicyAllows(Deny, &Path{Exact("/café")}, 1, &tcp) {

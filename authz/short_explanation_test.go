@@ -21,14 +21,14 @@ func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 		policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
 	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: fakeHeaders{}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
-		t.Errorf("%+v", w)
+		t.Errorf("Why() = %+v, want policy b with one reason, and 4 of 4 policies examined", w)
 	}
 	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
 		t.Errorf("within four clauses: %+v", w)
 	}
 	r.Headers = fakeHeaders{"x-d": {"yes"}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
-		t.Errorf("%+v", w)
+		t.Errorf("Why() = %+v, want allowed by the matching policy d", w)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestExpandCaseFolding(t *testing.T) {
 		"(?i)(?P<ab>-)(?<c>": `(?)(?P<ab>-)(?<c>`,
 	} {
 		if got, err := expandCaseFolding(expr); err != nil || got != want {
-			t.Errorf("%s: %s, %v", expr, got, err)
+			t.Errorf("expandCaseFolding(%q) = %s, %v, want %v", expr, got, err, want)
 		}
 	}
 }
@@ -149,7 +149,7 @@ func FuzzWithoutFolding(f *testing.F) {
 		}
 		written, err := expandCaseFolding(expr)
 		if err != nil {
-			t.Fatalf("%q: %v", expr, err)
+			t.Fatalf("expandCaseFolding(%q) failed: %v", expr, err)
 		}
 		re, err := regexp.Compile(written)
 		if err != nil {
@@ -237,7 +237,7 @@ func TestParseInt64(t *testing.T) {
 		"9223372036854775807": 1<<63 - 1, "-9223372036854775808": -1 << 63,
 	} {
 		if got, ok := parseInt64(s); !ok || got != want {
-			t.Errorf("%q: %d, %v", s, got, ok)
+			t.Errorf("parseInt64(%q) = %d, %v, want %v, true", s, got, ok, want)
 		}
 	}
 	for _, s := range []string{

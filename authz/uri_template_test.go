@@ -99,7 +99,7 @@ func TestWildcardMatchesOnlyRFC3986PathBytes(t *testing.T) {
 	for c := range 256 {
 		path := string([]byte{'/', byte(c)})
 		if got := star.Match(path); got != strings.Contains(pchar, path[1:]) {
-			t.Errorf("%q: %v", path, got)
+			t.Errorf("Match(%q) = %v, want %v", path, got, !got)
 		}
 	}
 }

@@ -115,11 +115,11 @@ func TestRepeatedHeadersDoNotCauseExponentialSearch(t *testing.T) {
 	}
 	s := mustCompileSet(Deny, all...)
 	if d := s.Decide(request); !d.Allowed {
-		t.Errorf("%+v", d)
+		t.Errorf("Decide() = %+v, want allowed", d)
 	}
 	request.Path = "/55/q"
 	if d := s.Decide(request); d.Policy != "p5" {
-		t.Errorf("%+v", d)
+		t.Errorf("Decide() = %+v, want policy p5", d)
 	}
 }
 

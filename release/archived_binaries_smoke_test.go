@@ -137,7 +137,7 @@ func smokeTest(t *testing.T, version string, command ...string) {
 		out, err := runInDir(t, dir, nil,
 			append(command, "authz", "check", "policy.yaml", "--method", method, "--path", "/")...)
 		if !strings.HasPrefix(out, want) {
-			t.Errorf("%s: %s, %v", method, out, err)
+			t.Errorf("authz check --method %s = %s, %v, want %v", method, out, err, want)
 		}
 	}
 	out, err := runInDir(t, dir, nil, append(command, "demo", "--once")...)

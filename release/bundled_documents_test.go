@@ -14,7 +14,7 @@ func TestAbsolutizeLinks(t *testing.T) {
 		"1.2.3"))
 	const at = "https://github.com/gowaypoint/gowaypoint/blob/v1.2.3/"
 	if got != "[a]("+at+"docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e]("+at+"LICENSE)" {
-		t.Error(got)
+		t.Errorf("absolutizeLinks() = %q, want only the two relative links prefixed with %v", got, at)
 	}
 	got = string(absolutizeLinks([]byte("![a](docs/a.png)"), "1.2.3"))
 	if want := "![a](https://github.com/gowaypoint/gowaypoint/raw/v1.2.3/docs/a.png)"; got != want {
@@ -38,9 +38,9 @@ func TestDetectLicense(t *testing.T) {
 	}
 	if got := detectLicense([]bundledFile{{data: apache},
 		{data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
-		t.Error(got)
+		t.Errorf(`detectLicense() = %q, want "Apache-2.0"`, got)
 	}
 	if got := detectLicense([]bundledFile{{data: []byte("All rights reserved.")}}); got != "" {
-		t.Error(got)
+		t.Errorf(`detectLicense() = %q, want ""`, got)
 	}
 }

@@ -54,7 +54,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
 	if out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native",
 		archive); err != nil {
-		t.Fatal(out, err)
+		t.Fatalf("ctr images import failed: %v\n%v", err, out)
 	}
 	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)
 	if err != nil || !strings.Contains(list, "linux/"+strings.Join(linuxArchitectures(releasedTargets(t)), ",linux/")) {

@@ -116,7 +116,7 @@ func TestMakeImageCrossBuilds(t *testing.T) {
 	other := arch[len(arch)-1]
 	skopeo, dir := requireTool(t, "skopeo", "skopeo"), t.TempDir()
 	if out, err := runInDir(t, "..", nil, "make", "image", "ARCH="+other, "BIN="+dir); err != nil {
-		t.Fatal(out, err)
+		t.Fatalf("make image failed: %v\n%v", err, out)
 	}
 	got := mustRun(t, skopeo, "inspect", "--override-arch", other,
 		"oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))

@@ -48,7 +48,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	for _, r := range requests {
 		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") ||
 			r[3] != "200" && !strings.Contains(got, r[4]) {
-			t.Errorf("%s: %s", r[0], got)
+			t.Errorf("response to %s = %s, want %v %v", r[0], got, r[3], r[4])
 		}
 	}
 	if err := syscall.Kill(-demo.Process.Pid, syscall.SIGINT); err != nil {
@@ -59,10 +59,10 @@ func TestReadmeQuickStart(t *testing.T) {
 		t.Errorf("it ends with\n%s", text)
 	}
 	if out, err := runInDir(t, clone, nil, "make", "build"); err != nil {
-		t.Fatal(out, err)
+		t.Fatalf("make build failed: %v\n%v", err, out)
 	}
 	if got := mustRun(t, clone+"/bin/waypoint", "--version"); !strings.HasPrefix(got, "gowaypoint ") {
-		t.Error(got)
+		t.Errorf(`waypoint --version = %q, want the prefix "gowaypoint "`, got)
 	}
 }
 

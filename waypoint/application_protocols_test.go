@@ -148,14 +148,15 @@ func TestWebSocketUpgrade(t *testing.T) {
 	_ = resp.Body.Close() // a 101 response has no body
 	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" ||
 		resp.Header.Get("Sec-Websocket-Accept") != "a" {
-		t.Fatalf("%d %v", resp.StatusCode, resp.Header)
+		t.Fatalf("upgrade response = %d %v, want 101 with Upgrade: websocket and Sec-Websocket-Accept: a",
+			resp.StatusCode, resp.Header)
 	}
 	for i := range 5 {
 		line := fmt.Sprintf("frame %d\n", i)
 		_, err := io.WriteString(conn, line)
 		testutil.NoError(t, err)
 		if got, err := r.ReadString('\n'); got != line {
-			t.Fatalf("%q %v", got, err)
+			t.Fatalf("echo = %q, %v, want %q", got, err, line)
 		}
 	}
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
@@ -192,7 +193,7 @@ func TestServerHalfClosesWebSocket(t *testing.T) {
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if b, err := io.ReadAll(conn); err != nil || !strings.HasSuffix(string(b), "\r\n\r\nclose") {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want the response headers followed by "close"`, b, err)
 	}
 	_, err = io.WriteString(conn, "closed")
 	testutil.NoError(t, err)
@@ -213,7 +214,7 @@ func TestUnknownUpgradeIsRejected(t *testing.T) {
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden {
-		t.Errorf("%d", resp.StatusCode)
+		t.Errorf("status = %d, want 403", resp.StatusCode)
 	}
 }
 
@@ -241,7 +242,8 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 		_ = resp.Body.Close() // already read to the end
 		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 ||
 			resp.Header.Get("Content-Length") != "" {
-			t.Errorf("%s: %d %q %v %v", name, resp.StatusCode, b, resp.Header, err)
+			t.Errorf("%s: response = %d %q %v %v, want 204 without a body or Content-Length",
+				name, resp.StatusCode, b, resp.Header, err)
 		}
 	}
 }
@@ -286,7 +288,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	for range 50 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-			t.Fatal(s)
+			t.Fatalf("GET status = %v, want 200", s)
 		}
 	}
 	if p.tunnelCount.Load() != 1 || p.connectionCount.Load() != 1 {
@@ -331,6 +333,6 @@ func TestResponseHeadersDoNotWaitForBody(t *testing.T) {
 	close(release)
 	body, err := io.ReadAll(resp.Body)
 	if err := errors.Join(err, resp.Body.Close()); err != nil || string(body) != "an event" {
-		t.Errorf("%q %v", body, err)
+		t.Errorf(`body = %q, %v, want "an event"`, body, err)
 	}
 }

@@ -47,7 +47,7 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		} {
 			for range 2 {
 				if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-					t.Fatal(s)
+					t.Fatalf("GET status = %v, want 200", s)
 				}
 			}
 		}

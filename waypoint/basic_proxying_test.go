@@ -161,7 +161,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
 		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 ||
 			body != "RBAC: access denied" {
-			t.Errorf("%s: %d %q", method, status, body)
+			t.Errorf(`%s response = %d %q, want 403 "RBAC: access denied"`, method, status, body)
 		}
 	}
 	resp, err := c.Head("http://helloworld:5000/hello")
@@ -223,14 +223,14 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 		_, err := c.openTunnel(authority)
 		var status *hbone.StatusError
 		if !errors.As(err, &status) || status.Status != 503 {
-			t.Errorf("%s: %v", authority, err)
+			t.Errorf("CONNECT %s error = %v, want status 503", authority, err)
 		}
 	}
 	// These are sniffed first, and then no filter chain matches.
 	for _, authority := range []string{sampleServiceIP + ":1", sampleServiceIP + ":0"} {
 		conn, err := c.openTunnel(authority)
 		if err != nil {
-			t.Errorf("%s: %v", authority, err)
+			t.Errorf("CONNECT %s failed: %v", authority, err)
 			continue
 		}
 		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -238,7 +238,7 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 		_, err = conn.Read(make([]byte, 1))
 		var reset *message.ResetError
 		if !errors.As(err, &reset) || reset.Code != message.ConnectError {
-			t.Errorf("%s: %v", authority, err)
+			t.Errorf("Read() from %s: error = %v, want a reset with CONNECT_ERROR", authority, err)
 		}
 	}
 	s, err := c.conn.Open()
@@ -483,7 +483,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
-		t.Fatalf("%q %v", line, err)
+		t.Fatalf(`greeting = %q, %v, want "220 who are you?"`, line, err)
 	}
 	m.ads.publishResourcesFromFile("config/testdata/lds.json") // restores the policy
 	ended := make(chan error, 1)

@@ -102,14 +102,15 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 			resp, err := c.Do(req)
 			if err != nil {
 				bad.Add(1)
-				t.Errorf("%s %s: %v", id, mode, err)
+				t.Errorf("request %s (%s) failed: %v", id, mode, err)
 				return
 			}
 			b, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
 			if err != nil || resp.StatusCode != http.StatusOK || string(b) != id+":"+body {
 				bad.Add(1)
-				t.Errorf("%s %s: %d %v %.400q", id, mode, resp.StatusCode, err, b)
+				t.Errorf("request %s (%s): response = %d %v %.400q, want 200 with the ID and body echoed",
+					id, mode, resp.StatusCode, err, b)
 				if bad.Load() > 5 {
 					return
 				}

@@ -104,10 +104,10 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	c := m.newHBONEClient("sleep")
 	web := c.http1Client(httpServiceAddr)
 	if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello", ""); s != 200 {
-		t.Fatal(s)
+		t.Fatalf("GET status = %v, want 200", s)
 	}
 	if s, _ := doRequest(t, web, http.MethodPost, "http://helloworld:5000/hello?token=x", "abc"); s != 403 {
-		t.Fatal(s)
+		t.Fatalf("POST status = %v, want 403", s)
 	}
 	if conn, err := c.openTunnel(tcpServiceAddr); err == nil {
 		_, _ = io.ReadAll(conn) // ends with the denial

@@ -44,7 +44,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			m.setEndpoints(httpClusterName)
 			m.waitForNewConfig(t, version)
 			if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello?token=x", ""); s != 503 {
-				t.Fatal(s)
+				t.Fatalf("GET status = %v, want 503", s)
 			}
 
 			const reason = "Service helloworld.default port 5000 has no endpoints: " +
@@ -81,7 +81,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			}
 			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason ||
 				all[0].Count != 1 {
-				t.Errorf("%+v", all)
+				t.Errorf("FailureGroups() = %+v, want one failure with reason %q", all, reason)
 			}
 		})
 	}

@@ -176,7 +176,7 @@ func TestSlowRequestGets408(t *testing.T) {
 			head, err := readRawHeaders(r)
 			if err != nil || !strings.HasPrefix(head, "HTTP/1.1 408 ") ||
 				!strings.Contains(head, "\r\nconnection: close\r\n") {
-				t.Fatalf("%v, %s", err, head)
+				t.Fatalf("response = %s (error: %v), want 408 with connection: close", head, err)
 			}
 			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
 				t.Errorf("the answer goes on with %q, %v", body, err)
@@ -223,7 +223,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	for range 2 {
 		fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 		if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 204 ") {
-			t.Fatal(head, err)
+			t.Fatalf("response = %q, %v, want 204", head, err)
 		}
 	}
 	ended := make(chan error, 1)

@@ -37,7 +37,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	testutil.Eventually(t, "a goroutine in each tunnel", func() error {
 		for _, h := range clients {
 			if s, _ := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-				t.Fatal(s)
+				t.Fatalf("GET status = %v, want 200", s)
 			}
 		}
 		if got := countHTTP1Goroutines(); got != n {

@@ -160,7 +160,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 		// The previous cluster is still active. Its pod responds, but not with
 		// HTTP.
 		if s, _ := get(t, m); s != 502 {
-			t.Errorf("%d", s)
+			t.Errorf("GET status = %d, want 502", s)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 		testutil.NoError(t, err)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: reading the response: %v", name, err)
 			continue
 		}
 		_ = resp.Body.Close()
@@ -250,7 +250,7 @@ func TestMalformedRequestBodyGets400(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusBadRequest {
-		t.Errorf("%d", resp.StatusCode)
+		t.Errorf("status = %d, want 400", resp.StatusCode)
 	}
 }
 
@@ -360,7 +360,7 @@ func TestRouteTimeout(t *testing.T) {
 	defer func() { _ = resp.Body.Close() }()
 	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout ||
 		string(b) != "upstream request timeout" {
-		t.Errorf("%d %q", resp.StatusCode, b)
+		t.Errorf(`response = %d %q, want 504 "upstream request timeout"`, resp.StatusCode, b)
 	}
 }
 

@@ -89,7 +89,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 		testutil.NoError(t, err)
 		defer func() { _ = resp.Body.Close() }()
 		if resp.StatusCode < 400 {
-			t.Errorf("%d", resp.StatusCode)
+			t.Errorf("status = %d, want 400 or higher", resp.StatusCode)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func TestMetricLabelsUseNodeAttributes(t *testing.T) {
 			{Name: "requests_total", Dimensions: map[string]string{"node": "node.id"}},
 		}})
 	if len(unsupportedFields) > 0 {
-		t.Fatal(unsupportedFields)
+		t.Fatalf("unsupported settings = %v, want none", unsupportedFields)
 	}
 	chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), Protocol: telemetry.HTTP11, ResponseCode: 200})
 	var got strings.Builder

@@ -82,7 +82,7 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 					return resp.StatusCode
 				}
 				if s := get(); s != 200 {
-					t.Fatal(s)
+					t.Fatalf("GET status = %v, want 200", s)
 				}
 				packed := testutil.Any(&networkauthzv3.ExtAuthz{StatPrefix: "x",
 					TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{

@@ -156,7 +156,7 @@ func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 101") {
-		t.Fatalf("%q %v", head, err)
+		t.Fatalf("upgrade response = %q, %v, want 101", head, err)
 	}
 	return echoStream{conn, r}
 }
@@ -174,7 +174,7 @@ func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	if resp.StatusCode != http.StatusOK {
-		t.Fatal(resp.Status)
+		t.Fatalf("status = %v, want 200", resp.Status)
 	}
 	return echoStream{w, resp.Body}
 }
@@ -244,7 +244,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			}
 			for _, h := range clients {
 				if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
-					t.Fatal(s)
+					t.Fatalf("GET status = %v, want 200", s)
 				}
 			}
 			silent, err := c.openTunnel(httpServiceAddr) // no data is sent before the push
@@ -262,7 +262,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 				resp, err := h.Get("http://helloworld/hello")
 				if err == nil {
 					_ = resp.Body.Close()
-					t.Errorf("%s: %s", version, resp.Status)
+					t.Errorf("%s: GET = %s, want an error", version, resp.Status)
 				} else if took := time.Since(began); took > h.Timeout/2 {
 					t.Errorf("%s: the client hears of it after %v: %v", version, took, err)
 				}
@@ -337,7 +337,7 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 		set(step.action)
 		for version, h := range clients {
 			if got := send(h, false); got != step.want[version] {
-				t.Errorf("%v, %s: %q", step.action, version, got)
+				t.Errorf("action %v, %s: result = %q, want %q", step.action, version, got, step.want[version])
 			}
 			if got := send(h, true); version == "HTTP/2" &&
 				(got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
@@ -374,7 +374,7 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	conn, r, line := dialAndReadServerGreeting(t, client, tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
-		t.Fatalf("%q", line)
+		t.Fatalf("greeting = %q, want 220", line)
 	}
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	_, err = io.ReadAll(r)

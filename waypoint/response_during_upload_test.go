@@ -84,7 +84,7 @@ func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	testutil.NoError(t, err)
 	if _, err = io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatal(resp.Status, err)
+		t.Fatalf("response = %v, %v, want a complete 200", resp.Status, err)
 	}
 	_ = resp.Body.Close() // already read to the end
 	const name = "istio_request_duration_milliseconds_sum{"
@@ -176,7 +176,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 				_, err = io.Copy(io.Discard, resp.Body)
 				_ = resp.Body.Close() // already read to the end
 				if err != nil || resp.StatusCode/100 != 4 {
-					t.Error(resp.Status, err)
+					t.Errorf("response = %v, %v, want a complete 4xx", resp.Status, err)
 				}
 			})
 			<-done

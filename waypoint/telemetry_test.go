@@ -95,10 +95,10 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
-		t.Fatal(s)
+		t.Fatalf("GET status = %v, want 200", s)
 	}
 	if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "abc"); s != 403 {
-		t.Fatal(s)
+		t.Fatalf("POST status = %v, want 403", s)
 	}
 
 	t.Run("metrics", func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" ||
 				tags["istio.source_workload"] != "sleep" ||
 				tags["http.status_code"] != "200" && tags["http.status_code"] != "403" {
-				t.Errorf("%v", s)
+				t.Errorf("span = %v, want a SERVER span from sleep to helloworld with status 200 or 403", s)
 			}
 			var hops []string
 			for _, a := range s["annotations"].([]any) {
@@ -233,7 +233,7 @@ func TestTCPMetrics(t *testing.T) {
 	testutil.NoError(t, err)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); string(b) != "twelve bytes" {
-		t.Fatalf("%q", b)
+		t.Fatalf(`echo = %q, want "twelve bytes"`, b)
 	}
 	testutil.Eventually(t, "the session's metrics", func() error {
 		var b bytes.Buffer

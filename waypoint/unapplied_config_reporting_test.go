@@ -163,7 +163,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	}
 	get := func() int { s, _ := doRequest(t, client, "GET", "http://helloworld:5000/hello", ""); return s }
 	if s := get(); s != 200 {
-		t.Fatal(s)
+		t.Fatalf("GET status = %v, want 200", s)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
 	if s := get(); s != 200 || len(m.server.UnsupportedConfigReport().FailClosedResources) > 0 {

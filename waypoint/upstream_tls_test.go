@@ -204,7 +204,7 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	_, r, line := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
-		t.Fatal(line)
+		t.Fatalf("greeting = %q, want 220", line)
 	}
 	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
 	if _, err := r.ReadByte(); err == nil || err == io.EOF {
@@ -244,7 +244,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	h := c.http1Client(httpServiceAddr)
 	for range 50 {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 503 {
-			t.Errorf("%d", s)
+			t.Errorf("GET status = %d, want 503", s)
 		}
 	}
 	stop()
@@ -295,6 +295,6 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 		return nil
 	})
 	if s, body := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
-		t.Errorf("%d %s", s, body)
+		t.Errorf("GET response = %d %s, want 200", s, body)
 	}
 }

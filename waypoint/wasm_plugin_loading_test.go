@@ -186,7 +186,7 @@ func TestPullSecretIsRedacted(t *testing.T) {
 			return errors.New("has not come")
 		}
 		if text := string(r.Bytes()); strings.Contains(text, "sesame") {
-			t.Fatalf("%q", text)
+			t.Fatalf("stored resource = %q, want the pull secret redacted", text)
 		}
 		return nil
 	})

@@ -100,11 +100,12 @@ func TestErrorDetailIsBounded(t *testing.T) {
 		t.Errorf("%d bytes, UTF-8 %v", len(got), utf8.ValidString(got))
 	}
 	if !strings.HasPrefix(got, "Error adding/updating listener(s) r0: f: ") || !strings.HasSuffix(got, " more") {
-		t.Errorf("%q … %q", got[:60], got[len(got)-20:])
+		t.Errorf("errorDetail() = %q … %q, want it to start with listener r0 and end with a count of the rest",
+			got[:60], got[len(got)-20:])
 	}
 	if got := errorDetail("type.googleapis.com/a.b.Thing",
 		[]Rejection{{Name: "x", Reason: "bad"}}).GetMessage(); got != "Error adding/updating Thing(s) x: bad" {
-		t.Errorf("%q", got)
+		t.Errorf(`errorDetail() = %q, want "Error adding/updating Thing(s) x: bad"`, got)
 	}
 }
 
@@ -177,7 +178,7 @@ func TestKeepaliveParams(t *testing.T) {
 	} {
 		if got := c.config.keepaliveParams(); got.Time != c.time || got.Timeout != c.timeout ||
 			got.PermitWithoutStream {
-			t.Errorf("%+v", got)
+			t.Errorf("keepaliveParams() = %+v, want time %v and timeout %v, only with a stream", got, c.time, c.timeout)
 		}
 	}
 }

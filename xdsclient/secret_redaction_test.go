@@ -41,7 +41,7 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 		t.Errorf("the cache has %q", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {
-		t.Errorf("%+v", u)
+		t.Errorf("update after only the secret changed = %+v, want none", u)
 	}
 	m.finishResponse(nil, time.Time{})
 	m.finishResponse([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})

@@ -69,7 +69,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
 		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client ||
 		r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
-		t.Errorf("%+v", r)
+		t.Errorf("Request() = %+v, want a POST to https://shop.example:443%v from %v to 10.0.0.2:443",
+			r, cartAddMethod, client)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
 		t.Errorf("identity %q", id)
@@ -96,7 +97,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		r, err := grpcauthz.Options{Port: 443}.Request(incomingContext(client), cartAddMethod)
 		if err != nil || r.SourceIP.IsValid() || r.RemoteIP.IsValid() || r.Destination.IsValid() ||
 			r.Scheme != "http" || r.Metadata != nil {
-			t.Errorf("%s: %+v, %v", name, r, err)
+			t.Errorf("%s: Request() = %+v, %v, want scheme http without addresses or metadata", name, r, err)
 		}
 	}
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||
@@ -111,7 +112,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 func TestMethodWithoutSlashIsRejected(t *testing.T) {
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil ||
 		err.Error() != "the gRPC method does not start with a slash" {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("Request() = %+v, %v, want an error about the missing slash", r, err)
 	}
 }
 

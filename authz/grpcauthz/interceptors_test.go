@@ -179,7 +179,7 @@ func TestAlternateMethodSpellingsAreDenied(t *testing.T) {
 		if err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{},
 			&healthpb.HealthCheckResponse{}); status.Code(err) != codes.PermissionDenied &&
 			status.Code(err) != codes.Unimplemented {
-			t.Errorf("%s: %v", method, err)
+			t.Errorf("Invoke(%q) = %v, want PermissionDenied or Unimplemented", method, err)
 		}
 	}
 }

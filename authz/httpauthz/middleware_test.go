@@ -161,7 +161,7 @@ func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	defer func() { _ = response.Body.Close() }()
 	if text := log.Take(); response.StatusCode != http.StatusForbidden ||
 		!strings.Contains(text, "Options.Identity") {
-		t.Errorf("%d %s", response.StatusCode, text)
+		t.Errorf("status = %d, log = %s, want 403 and a log that mentions Options.Identity", response.StatusCode, text)
 	}
 }
 
@@ -241,7 +241,7 @@ func TestConflictingHostHeaderIsRejected(t *testing.T) {
 	httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(echoPathHandler,
 		loadPolicies(t, `ALLOW: {}`)).ServeHTTP(w, r)
 	if w.Code != 400 {
-		t.Error(w.Code)
+		t.Errorf("status = %v, want 400", w.Code)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 		}
 		chain := loadPolicies(t, "ALLOW: "+c.rule)
 		if got := chain.Decide(request).Allowed; got != c.want {
-			t.Errorf("%s: %v\n%s", c.rule, got, chain.Explain(request))
+			t.Errorf("rule %s: Decide().Allowed = %v, want %v\n%s", c.rule, got, c.want, chain.Explain(request))
 		}
 	}
 	request, err := o.Request(r)
@@ -339,6 +339,6 @@ func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 	// Without trusted proxies, x-forwarded-for is ignored.
 	plain, err := httpauthz.Options{}.Request(r)
 	if err != nil || plain.RemoteIP != netip.MustParseAddr("10.0.0.9") || !plain.PeerUnknown {
-		t.Errorf("%+v %v", plain, err)
+		t.Errorf("Request() = %+v, %v, want remote IP 10.0.0.9 and an unknown peer", plain, err)
 	}
 }

@@ -59,7 +59,8 @@ func TestRequestTargetParsing(t *testing.T) {
 			continue
 		}
 		if err != nil || got.Path != c.path || !got.PathNormalized {
-			t.Errorf("%s %s%v: %+v, %v", r.Method, c.target, c.url, got, err)
+			t.Errorf("Request(%s %s%v) = %+v, %v, want the normalized path %q",
+				r.Method, c.target, c.url, got, err, c.path)
 		}
 	}
 }
@@ -80,7 +81,7 @@ func TestHostValidation(t *testing.T) {
 		r.Host, r.Header["Host"] = c.host, c.header
 		if got, err := (httpauthz.Options{}).Request(r); (err == nil) != c.good ||
 			err == nil && got.Authority != c.host {
-			t.Errorf("%q %q: %v", c.host, c.header, err)
+			t.Errorf("Request() with host %q and header %q: error = %v, want valid = %v", c.host, c.header, err, c.good)
 		}
 	}
 }
@@ -96,7 +97,7 @@ func TestSchemeAndServerNameTakenFromConnection(t *testing.T) {
 		r.TLS = c.state
 		if got, err := (httpauthz.Options{}).Request(r); err != nil || got.Scheme != c.scheme ||
 			got.ServerName != c.name {
-			t.Errorf("%s: %+v, %v", c.scheme, got, err)
+			t.Errorf("Request() = %+v, %v, want scheme %q and server name %q", got, err, c.scheme, c.name)
 		}
 	}
 }
@@ -186,7 +187,7 @@ func TestIdentityAndClaimsErrorsAreReturned(t *testing.T) {
 	} {
 		if got, err := o.Request(httptest.NewRequest("GET", "/", nil)); err == nil || got != nil ||
 			!strings.Contains(err.Error(), desc) {
-			t.Errorf("%s: %v", desc, err)
+			t.Errorf("Request() error = %v, want no request and an error that contains %q", err, desc)
 		}
 	}
 }

@@ -127,7 +127,7 @@ func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 func TestBadRequestBodyRevealsNoReason(t *testing.T) {
 	if code, body := serveRequestTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
 		body != "Bad Request\n" {
-		t.Errorf("%d %q", code, body)
+		t.Errorf("GET /%%00 = %d %q, want 400 \"Bad Request\n\"", code, body)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 	// request.
 	if status, _ := sendRawRequest(t, s.Listener.Addr().String(),
 		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
-		t.Error(status)
+		t.Errorf("status of the HTTP/2 preface = %q, want 400", status)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestRequestIsNotChanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.Header.Get("Upgrade") != "h2c" || r.URL.Path != "/a/../b" {
-		t.Errorf("%v %s", r.Header, r.URL)
+		t.Errorf("after Request(), header = %v and URL = %s, want Upgrade: h2c and /a/../b unchanged", r.Header, r.URL)
 	}
 }
 

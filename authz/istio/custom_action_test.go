@@ -148,7 +148,7 @@ func TestValidateServiceName(t *testing.T) {
 		"ns/" + strings.Repeat("a.", 127) + "a": true, "ns/" + strings.Repeat("a.", 128) + "a": false,
 	} {
 		if err := validateServiceName(service); (err == nil) != ok {
-			t.Errorf("%q: %v", service, err)
+			t.Errorf("validateServiceName(%q) = %v, want valid = %v", service, err, ok)
 		}
 	}
 }
@@ -269,7 +269,7 @@ func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	target.Version = V127
 	got := mustCompile(t, target, customPolicy("p"), customPolicy("q")).Custom
 	if len(got) != 1 || got[0].Provider != "" || !strings.Contains(got[0].Bad, "several providers (p, q)") {
-		t.Errorf("%+v", got)
+		t.Errorf(`CUSTOM filters = %+v, want one that is unusable because of "several providers (p, q)"`, got)
 	}
 }
 
@@ -283,7 +283,7 @@ func TestDryRunCustomPolicyWithNoValidRulesEnforcesNothing(t *testing.T) {
 	p.Annotations = map[string]string{DryRun: "true"}
 	p.Spec.Rules[0].When = []*securityv1beta1.Condition{{Key: "nothing", Values: []string{"a"}}}
 	if got := mustCompile(t, target, p).Custom[0]; got.Enforced != nil || got.HTTP == nil {
-		t.Errorf("%+v", got)
+		t.Errorf("CUSTOM filter = %+v, want an HTTP provider and no enforced rules", got)
 	}
 }
 
@@ -311,7 +311,8 @@ func TestProviderHeaderListsAreTranslated(t *testing.T) {
 		got := mustCompile(t, target, customPolicy("p")).Custom[0].HTTP
 		if !proto.Equal(got.GetAllowedHeaders(), headerNameMatchers(c.checkHeaders)) ||
 			!proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.wantResponse) {
-			t.Errorf("%s: %v", c.fields, got)
+			t.Errorf("provider %s: HTTP config = %v, want allowed headers %v and response %v",
+				c.fields, got, c.checkHeaders, c.wantResponse)
 		}
 	}
 }

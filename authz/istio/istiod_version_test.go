@@ -20,10 +20,10 @@ func TestParseVersion(t *testing.T) {
 		}
 	}
 	if got := versionFromMinorAndPatch(27, 3).String(); got != "1.27.3" {
-		t.Error(got)
+		t.Errorf(`version = %q, want "1.27.3"`, got)
 	}
 	if Newest.String() != V132.String() {
-		t.Error(Newest)
+		t.Errorf("Newest = %v, want %v", Newest, V132)
 	}
 }
 

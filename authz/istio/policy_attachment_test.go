@@ -124,7 +124,7 @@ func TestGatewayAttachment(t *testing.T) {
 			},
 		})
 		if (got == "") != c.want {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("policyNotApplicableReason(%+v) = %q, want applicable = %v", c, got, c.want)
 		}
 	}
 }

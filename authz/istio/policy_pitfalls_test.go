@@ -310,7 +310,7 @@ func TestNoBlockedWaypointWarningIfAnotherPolicyAllowsIt(t *testing.T) {
 		got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m,
 			parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+webNamespaceSourceRulesYAML)))
 		if strings.Contains(got, "waypoint-denied") != c.denied {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: warnings = %q, want waypoint-denied present = %v", name, got, c.denied)
 		}
 	}
 }
@@ -352,7 +352,7 @@ func TestPolicyWarningsListAtMostFourServices(t *testing.T) {
 	e := analyzeWherePolicyIsEnforced(t, m,
 		parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	if len(e.Traps) != 8 {
-		t.Fatal(formatEnforcement(e))
+		t.Fatalf("got %v warnings, want 8:\n%v", len(e.Traps), formatEnforcement(e))
 	}
 	for i, trap := range e.Traps {
 		id, service := []string{"l7-on-tcp-port", "around-waypoint"}[i/4], fmt.Sprint("Service shop/s", i%4+1)

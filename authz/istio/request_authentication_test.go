@@ -51,7 +51,7 @@ func TestNoJWTFilterForZtunnelOrEmptyRules(t *testing.T) {
 	} {
 		a, err := Authenticate([]RequestAuthentication{parseRequestAuthentication(t, "default", fields)}, target)
 		if err != nil || a.Config != nil {
-			t.Errorf("%s: %+v, %v", fields, a, err)
+			t.Errorf("Authenticate(%s) = %+v, %v, want no filter config and no error", fields, a, err)
 		}
 	}
 }

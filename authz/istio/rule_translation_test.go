@@ -142,7 +142,7 @@ func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: not supported by " +
 			"istiod 1.24.0; requires 1.25 or later"
 		if _, err := Compile([]Policy{p}, target); err == nil || err.Error() != want {
-			t.Errorf("%s: %v", action, err)
+			t.Errorf("action %s: Compile() error = %v, want %q", action, err, want)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestFilterMetadataMatcher(t *testing.T) {
 		"a]": wildcardValueMatcher("a]"),
 	} {
 		if got := filterMetadataMatcher([]string{value}); !proto.Equal(got, want) {
-			t.Errorf("%s: %v", value, got)
+			t.Errorf("filterMetadataMatcher(%q) = %v, want %v", value, got, want)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func TestServiceAccountEscaping(t *testing.T) {
 		tr := ruleTranslator{target: &Target{Version: v}}
 		p, err := tr.serviceAccountPrincipal("a.b/c.d")
 		if got := p.GetFilterState().GetStringMatch().GetSafeRegex().GetRegex(); err != nil || got != want {
-			t.Errorf("%v: %s, %v", v, got, err)
+			t.Errorf("regex for %v = %s, %v, want %v", v, got, err, want)
 		}
 	}
 }

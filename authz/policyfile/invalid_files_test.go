@@ -36,7 +36,7 @@ func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 		"a Service with a mistake": "apiVersion: v1\nkind: Service\nmetadata: {name: b}\nspec: {typo: 1}\n",
 	} {
 		if err := load(other); err == nil || !strings.Contains(err.Error(), "b.yaml") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Load() error = %v, want one that names b.yaml", name, err)
 		}
 	}
 }

@@ -173,12 +173,13 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 	checkOnlyAllowed("/one")
 	mount(allow("/two"))
 	if err := <-changes; err != nil || w.Err() != nil {
-		t.Fatal(err, w.Err())
+		t.Fatalf("after a valid update, reported error = %v and Err() = %v, want nil for both", err, w.Err())
 	}
 	checkOnlyAllowed("/two")
 	mount("kind: AuthorizationPolicy\napiVersion: security.istio.io/v1\nmetadata: {name: p}\nspec: {rule: []}\n")
 	if err := <-changes; err == nil || w.Err() == nil || !strings.Contains(err.Error(), "did you mean rules?") {
-		t.Fatal(err, w.Err())
+		t.Fatalf(`after an invalid update, reported error = %v and Err() = %v, want "did you mean rules?"`,
+			err, w.Err())
 	}
 	checkOnlyAllowed("/two")
 	if err := os.Rename(filepath.Join(dir, "..data"), filepath.Join(dir, "..gone")); err != nil {
@@ -190,7 +191,7 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 	checkOnlyAllowed("/two")
 	mount(allow("/three"))
 	if err := <-changes; err != nil || w.Err() != nil {
-		t.Fatal(err, w.Err())
+		t.Fatalf("after a valid update, reported error = %v and Err() = %v, want nil for both", err, w.Err())
 	}
 	checkOnlyAllowed("/three")
 }

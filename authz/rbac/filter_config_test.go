@@ -65,7 +65,7 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	}
 	if f.Enforced != nil || !f.PerRuleStats || f.RulesStatPrefix != "r_" ||
 		f.ShadowRulesStatPrefix != "istio_ext_authz_" {
-		t.Errorf("%+v", f)
+		t.Errorf("FromHTTP() = %+v, want only shadow rules, per-rule stats, and prefixes r_ and istio_ext_authz_", f)
 	}
 	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id",
 		"istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
@@ -77,7 +77,7 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	d := f.Shadow.Decide(&authz.Request{HTTP: true, Path: "/checked/x"})
 	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" ||
 		Result(d) != "denied" {
-		t.Errorf("%+v", d)
+		t.Errorf("Shadow.Decide() = %+v, want denied by rule 1 of a/b with provider opa", d)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Path: "/checked/x"}); !d.Allowed {
 		t.Error("shadow rules were enforced")
@@ -104,7 +104,7 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	}
 	if own.Enforced.Action() != authz.Deny || own.RulesStatPrefix != "own_" ||
 		own.ShadowKeys.Result != "s_shadow_engine_result" {
-		t.Errorf("%+v", own)
+		t.Errorf("FromHTTPPerRoute() = %+v, want DENY rules, prefix own_ and the filter's shadow keys", own)
 	}
 	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
 		t.Errorf("the filter's prefix is not kept: %+v", off)
@@ -136,7 +136,7 @@ func TestFromNetwork(t *testing.T) {
 	}
 	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond ||
 		f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
-		t.Errorf("%+v", f)
+		t.Errorf(`FromNetwork() = %+v, want prefix "tcp.", a delay of 1.5s and the dry-run policy key`, f)
 	}
 	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
 		!f.Enforced.Decide(&authz.Request{}).Allowed {
@@ -214,7 +214,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	rules.Policies["p2"] = parseJSON(t, &rbacv3.Policy{},
 		`{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
 	if set, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `"p2"`) {
-		t.Errorf("%v, %v", set, err)
+		t.Errorf(`Compile() = %v, %v, want an error that names "p2"`, set, err)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestAbsentRulesAllowRequests(t *testing.T) {
 		"network": func() (*Filter, error) { return FromNetwork(nil) },
 	} {
 		if f, err := f(); err != nil || f.Enforced != nil || f.Shadow != nil {
-			t.Errorf("%s: %+v, %v", name, f, err)
+			t.Errorf("%s: compiled filter = %+v, %v, want no enforced or shadow rules", name, f, err)
 		}
 	}
 }
@@ -241,7 +241,7 @@ func TestDelayDenyValidation(t *testing.T) {
 		{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false,
 	} {
 		if _, err := FromNetwork(&networkv3.RBAC{StatPrefix: "tcp.", DelayDeny: delay}); (err == nil) != ok {
-			t.Errorf("%v: %v", delay, err)
+			t.Errorf("FromNetwork() with delay %v: error = %v, want valid = %v", delay, err, ok)
 		}
 	}
 }
@@ -273,7 +273,7 @@ func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
 	for _, field := range []string{"matcher", "shadow_matcher"} {
 		if err := errorOnlyIfFilterIsNil(compileConfigSection(t, fixtureSection{"http filter:\n",
 			field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf(`compiling %s: error = %v, want "the name is empty"`, field, err)
 		}
 	}
 }

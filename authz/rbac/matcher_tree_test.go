@@ -109,6 +109,6 @@ func TestMatcherTreeExactValues(t *testing.T) {
 	// a port.
 	if got := destinationPortInput().buildExactMatchClause("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
-		t.Errorf("%#v", got)
+		t.Errorf(`buildExactMatchClause("8080") = %#v, want the port range [8080, 8081)`, got)
 	}
 }

@@ -39,7 +39,7 @@ func TestPortRangeValidation(t *testing.T) {
 		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{},
 			fmt.Sprintf(`{"destination_port_range": {"start": %d, "end": %d}}`, r[0], r[1])), httpLayer)
 		if (err == nil) != ok {
-			t.Errorf("%v: %v", r, err)
+			t.Errorf("translatePermission() with port range %v: error = %v, want valid = %v", r, err, ok)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 	} {
 		if got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer); err != nil ||
 			!reflect.DeepEqual(got, want) {
-			t.Errorf("%s: %#v, %v", id, got, err)
+			t.Errorf("translatePrincipal(%s) = %#v, %v, want %#v", id, got, err, want)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 	} {
 		config := parseConfigSection(t, b)
 		if _, err := compileRBACMessage(config); err != nil {
-			t.Fatalf("%s: %v", b.body, err)
+			t.Fatalf("compileRBACMessage(%s) failed: %v", b.body, err)
 		}
 		forEachMessage(config.ProtoReflect(), func(m protoreflect.Message) {
 			m.SetUnknown(unknownFieldBytes)
@@ -107,7 +107,7 @@ func TestUnknownFieldsFoundInUnsupportedMessages(t *testing.T) {
 		if err := rejectUnknownFields(&rbacv3.RBAC{
 			Policies: map[string]*rbacv3.Policy{"p": p},
 		}); !isUnknownFieldError(err) {
-			t.Errorf("%v: %v", p, err)
+			t.Errorf("rejectUnknownFields(%v) = %v, want an unknown field error", p, err)
 		}
 	}
 }

@@ -220,7 +220,8 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	for _, name := range names {
 		h := files[name].header
 		if !h.ModTime.Equal(time.Unix(1700000000, 0)) || h.Uname != "" || h.Gname != "" {
-			t.Errorf("%s: %v %q %q", name, h.ModTime, h.Uname, h.Gname)
+			t.Errorf("%s: time, user and group = %v %q %q, want Unix time 1700000000 and empty names",
+				name, h.ModTime, h.Uname, h.Gname)
 		}
 	}
 	for name, want := range map[string]struct {

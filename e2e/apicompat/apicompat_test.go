@@ -144,7 +144,7 @@ func runCommand(t *testing.T, dir string, stdin []byte, name string, args ...str
 	cmd.Dir, cmd.Stdin, cmd.Stderr = dir, bytes.NewReader(stdin), &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s %s: %v\n%s", name, args[0], err, stderr.Bytes())
+		t.Fatalf("%s %s failed: %v\n%s", name, args[0], err, stderr.Bytes())
 	}
 	return out
 }

@@ -33,7 +33,8 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	}
 	if bad := r.CheckTargets(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
 		"10000 endpoints: a pick: 5.05 µs, compared with 50 ns at a tenth of the size; that is 10.0 times linear growth") {
-		t.Errorf("%q", bad)
+		t.Errorf("CheckTargets() = %q, want one report that a pick at 10000 endpoints grows 10.0 times faster than "+
+			"linear", bad)
 	}
 	var b strings.Builder
 	if err := r.WriteMarkdown(&b); err != nil {

@@ -37,7 +37,7 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 func TestMedianOfTwoIsTheirMean(t *testing.T) {
 	m := medianSample([]*Sample{newSample("r", "s", 1, 10, 4), newSample("r", "s", 2, 20, 8)})
 	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.ResidentBytes != 6 {
-		t.Errorf("%+v", m)
+		t.Errorf("medianSample() = %+v, want 1.5µs of CPU, 15 requests/s and 6 resident bytes", m)
 	}
 }
 

@@ -171,7 +171,7 @@ func sameYAML(t *testing.T, a, b any) bool {
 	x, errA := yaml.Marshal(a)
 	y, errB := yaml.Marshal(b)
 	if errA != nil || errB != nil {
-		t.Fatal(errA, errB)
+		t.Fatalf("yaml.Marshal() errors = %v, %v, want nil for both", errA, errB)
 	}
 	return string(x) == string(y)
 }
@@ -214,6 +214,6 @@ func readYAML(t *testing.T, file string, into any) {
 		t.Fatal(err)
 	}
 	if err := yaml.Unmarshal(raw, into); err != nil {
-		t.Fatal(file, err)
+		t.Fatalf("parsing %v: %v", file, err)
 	}
 }

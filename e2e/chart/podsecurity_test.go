@@ -40,7 +40,7 @@ func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 				result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &d.Spec.Template.ObjectMeta,
 					&d.Spec.Template.Spec))
 				if !result.Allowed {
-					t.Errorf("%s: %s", key, result.ForbiddenDetail())
+					t.Errorf("%s violates the restricted Pod Security Standard: %s", key, result.ForbiddenDetail())
 				}
 			}
 		})

@@ -275,7 +275,8 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	}
 	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" ||
 		c.Annotations["grafana_folder"] != "Istio" {
-		t.Error(c.ObjectMeta)
+		t.Errorf("dashboard metadata = %v, want labels grafana_dashboard=1 and team=mesh, and folder Istio",
+			c.ObjectMeta)
 	}
 	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
@@ -315,7 +316,7 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 	c := exec.CommandContext(t.Context(), "go", "run", "github.com/gowaypoint/gowaypoint/charts/image", "-chart",
 		packed, "-tag", "charts/waypoint:9.8.7", "-out", filepath.Join(dir, "chart.tar"))
 	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("packaging the chart failed: %v\n%s", err, out)
 	}
 	got, err := loader.LoadFile(packed)
 	if err != nil {

@@ -125,7 +125,7 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 	})
 	p.killCurrentProcess() // also reads the collector's remaining output
 	if err := checkEqual(p.spanCount(), 300); err != nil {
-		t.Errorf("%s: %v", p.protocol, err)
+		t.Errorf("%s: span count: %v", p.protocol, err)
 	}
 }
 
@@ -159,7 +159,7 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		})
 		p.killCurrentProcess()
 		if err := checkEqual(p.spanCount()-received, 30); err != nil {
-			t.Errorf("%s: %v", p.protocol, err)
+			t.Errorf("%s: span count: %v", p.protocol, err)
 		}
 	}
 }

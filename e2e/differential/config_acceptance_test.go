@@ -65,7 +65,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 		rules := &rbacv3.RBAC{}
 		if err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+
 			permission+`]}}}`), rules); err != nil {
-			t.Fatalf("%s: %v", permission, err)
+			t.Fatalf("parsing %s: %v", permission, err)
 		}
 		s := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
 		_, ours := s.Compile()

@@ -20,7 +20,7 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 	e := sharedEnvoy(t)
 	r, err := CompareHTTP(ctx, e, *seedFlag, *comparisonCountFlag)
 	if err != nil {
-		t.Errorf("%v\n%s", err, e.Log())
+		t.Errorf("CompareHTTP() failed: %v\nEnvoy log:\n%s", err, e.Log())
 	}
 	t.Log(r)
 	for _, f := range r.Failures {

@@ -61,7 +61,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		func(q reference.Query, reply *reference.Reply) {
 			name := names[q.IndexOfPolicySetToUse]
 			if reason := reply.MalformedReason(); reason != "" {
-				t.Errorf("%s: %s", name, reason)
+				t.Errorf("header %s: Envoy's reply is malformed: %s", name, reason)
 				return
 			}
 			outcome, err := reply.Outcome()

@@ -56,7 +56,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.RequestTarget,
 							reply.DiffRequestAttributes(view))
 					} else if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
-						t.Errorf("%q: %s", q.Request.RequestTarget, mismatch)
+						t.Errorf("target %q: Envoy and pathnorm disagree: %s", q.Request.RequestTarget, mismatch)
 					}
 				case strings.Contains(reason, "path_normalization_failed"):
 					rejected[reason]++

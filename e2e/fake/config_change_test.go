@@ -189,7 +189,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		t.Errorf("only %d requests: that is no steady load", n)
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
-		t.Error(p)
+		t.Errorf("unexpected unsupported configuration: %v", p)
 	}
 }
 

@@ -83,7 +83,7 @@ func TestConformanceMatrix(t *testing.T) {
 				"Service/default/conformance-*",
 				"--limit", "20", "--rate", "2000").CombinedOutput()
 			if err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("waypoint conformance failed: %v\n%s", err, out)
 			}
 			t.Log(string(out[max(len(out)-200, 0):]))
 		})

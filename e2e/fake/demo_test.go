@@ -80,7 +80,7 @@ func runInDemo(t *testing.T, f *fixture) (lines int32) {
 		}
 		lines++
 		if problem := checkInDemo(t, d, r, pods[cmp.Or(r.options["from"], "sleep")]); problem != "" {
-			t.Errorf("%s:%d: %s\n\t%s", f.path, r.lineNumber, r.sourceText, problem)
+			t.Errorf("%s:%d: unexpected result in the demo for %s\n%s", f.path, r.lineNumber, r.sourceText, problem)
 		}
 	}
 	return lines

@@ -45,7 +45,7 @@ func TestFixturesOnEnvoy(t *testing.T) {
 			cmd := fixtureOnEnvoyCommand(t, name)
 			out, err := cmd.CombinedOutput()
 			if err != nil || !bytes.Contains(out, []byte("--- PASS: TestFixtures/"+name+" ")) {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("fixture %v did not pass on Envoy: %v\n%s", name, err, out)
 			}
 		})
 	}

@@ -31,7 +31,7 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 			fmt.Sprint("-update=", golden.Updating()))
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("the test's subprocess failed: %v\n%s", err, out)
 		}
 		return
 	}

@@ -66,7 +66,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 				for ctx.Err() == nil {
 					if status, err := c.get("/"); status != 200 {
 						failed.Add(1)
-						t.Errorf("%s: %d, %v", addr, status, err)
+						t.Errorf("GET / to %s = %d, %v, want 200", addr, status, err)
 					}
 					requests.Add(1)
 					<-tick.C

@@ -306,6 +306,6 @@ spec:
 		t.Error("the other service has lost its metric")
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
-		t.Error(p)
+		t.Errorf("unexpected unsupported configuration: %v", p)
 	}
 }

@@ -53,7 +53,7 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 	o := f(t, s, c.faultKind)
 	t.Logf("%s: a client gets %s after %.1f s", c, o.statusCodeOrFailure, o.elapsed.Seconds())
 	if err := c.checkOutcome(o, machineLoadMonitor.maxDelaySince(began)); err != nil {
-		t.Errorf("%s: %v", c, err)
+		t.Errorf("%s: unexpected outcome: %v", c, err)
 	}
 }
 

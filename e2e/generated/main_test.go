@@ -82,7 +82,7 @@ func failIf(t *testing.T, m Mesh, problem func(Mesh) string) {
 		m = Shrink(m, func(m Mesh) bool { return problem(m) != "" })
 	}
 	if text := problem(m); text != "" {
-		t.Errorf("%s\n%s", text, m.YAML())
+		t.Errorf("%s\nin this mesh:\n%s", text, m.YAML())
 	}
 }
 

@@ -51,7 +51,7 @@ func TestDiffFilterChains(t *testing.T) {
 	} {
 		diff, err := diffFilterChains(c.istiod, c.ours)
 		if err != nil || (diff != "") != c.differ {
-			t.Errorf("%s: %v\n%s", c.name, err, diff)
+			t.Errorf("%s: diffFilterChains() = %q, %v, want a difference = %v", c.name, diff, err, c.differ)
 		}
 	}
 	if _, err := diffFilterChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}},

@@ -263,7 +263,7 @@ func compareFilterChains(
 				strings.Join(q.policyNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
-			t.Errorf("%s: %v", q.describeCase(c), err)
+			t.Errorf("%s: generating the filters: %v", q.describeCase(c), err)
 			continue
 		}
 		compared++
@@ -274,7 +274,7 @@ func compareFilterChains(
 			filters += len(chain.istiod)
 			diff, err := diffFilterChains(chain.istiod, chain.ours)
 			if err != nil {
-				t.Fatalf("%s: %v", q.describeCase(c), err)
+				t.Fatalf("%s: comparing the filter chains: %v", q.describeCase(c), err)
 			}
 			if diff == "" {
 				continue

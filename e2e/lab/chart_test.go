@@ -52,14 +52,14 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	for _, namespace := range []string{"shop", "bookinfo"} {
 		if out, err := s.RunShellCommand(ctx,
 			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
-			t.Fatalf("%s %v", out, err)
+			t.Fatalf("creating the namespace: %v\n%s", err, out)
 		}
 	}
 	file := filepath.Join(stateDir, "chart.yaml")
 	for name, values := range all {
 		rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "lab", "shop", values)
 		if err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("rendering %s: %v", name, err)
 		}
 		if err := os.WriteFile(file, []byte(strings.Join(rendered.Manifests, "\n---\n")), 0o600); err != nil {
 			t.Fatal(err)
@@ -67,7 +67,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		out, err := s.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
 		if err != nil || strings.Contains(out, "Warning") ||
 			strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
-			t.Errorf("%s: %v\n%s", name, err, out)
+			t.Errorf("%s: kubectl apply = %v, want every manifest applied without warnings:\n%s", name, err, out)
 		}
 	}
 }

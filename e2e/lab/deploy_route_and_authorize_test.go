@@ -162,7 +162,7 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	}
 	for _, method := range testedHTTPMethods {
 		if a := mustSendHello(t, client, method); a.status != http.StatusOK {
-			t.Errorf("%s: %s", method, a)
+			t.Errorf("%s response = %s, want 200", method, a)
 		}
 	}
 	// The peer of each destination pod must be the waypoint, not the client.

@@ -284,7 +284,7 @@ func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 			requests++
 			if code, flags := found[1], found[2]; code >= "500" || !hasBenignResponseFlags(code, flags) {
 				if errors++; errors <= 5 {
-					t.Errorf("%s: %s", filepath.Base(file), line)
+					t.Errorf("%s logs a failed request: %s", filepath.Base(file), line)
 				}
 			}
 		}

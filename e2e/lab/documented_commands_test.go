@@ -114,7 +114,7 @@ func (s *meshTest) runRemainingDocExamples(
 	// the reader's policies.
 	if out, err := s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
 		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
-		t.Fatalf("%s %v", out, err)
+		t.Fatalf("preparing the examples: %v\n%s", err, out)
 	}
 	defer func() { _, _ = s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=default") }()
 	for _, page := range append(pages, "../../README.md", "../../docs/README.md", "../../charts/waypoint/README.md") {
@@ -187,7 +187,7 @@ func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 		return err
 	})
 	if err != nil {
-		t.Fatalf("%s\n%s\n%v", command, lastBytes(out, 3000), err)
+		t.Fatalf("command %q failed: %v\n%s", command, err, lastBytes(out, 3000))
 	}
 	t.Logf("%s\n%s", command, lastBytes(out, 500))
 	return 1

@@ -76,11 +76,11 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		t.Fatal(err)
 	}
 	if out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
-		t.Fatal(out, err)
+		t.Fatalf("istioctl waypoint apply failed: %v\n%v", err, out)
 	}
 	if out, err := s.RunShellCommand(ctx,
 		"kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
-		t.Fatal(out, err)
+		t.Fatalf("kubectl annotate failed: %v\n%v", err, out)
 	}
 	meshClient, err := s.MeshRoutedClient(ctx, "orders", clients[0].Name)
 	if err != nil {
@@ -140,7 +140,7 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	}
 	end()
 	for _, violation := range prober.policyViolations {
-		t.Error(violation)
+		t.Errorf("policy violation: %v", violation)
 	}
 	if prober.resultCounts["403"] < 100 {
 		t.Errorf("only %v: was anybody asked?", prober.resultCounts)

@@ -268,7 +268,7 @@ func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	// istiod does not run as a real pod here.
 	out, err = s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
 	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("waypoint conformance failed: %v\n%s", err, out)
 	}
 	t.Log(out)
 	s.deleteManifests(ctx, t, getOnlyPolicy)

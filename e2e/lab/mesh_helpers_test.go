@@ -242,7 +242,7 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 	t.Helper()
 	a := sendHello(client, method)
 	if a.err != nil {
-		t.Fatalf("%s: %v", method, a.err)
+		t.Fatalf("%s request failed: %v", method, a.err)
 	}
 	return a
 }

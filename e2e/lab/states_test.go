@@ -258,7 +258,7 @@ func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
 		t.Helper()
 		out, err := s.RunShellCommand(ctx, stateFunctions+strings.ReplaceAll(script, "ROOT", s.istioNamespace))
 		if err != nil {
-			t.Fatalf("%s: %v\n%s", script, err, out)
+			t.Fatalf("command %q failed: %v\n%s", script, err, out)
 		}
 	}
 	shell(t, `for d in states/{waypoint,second,cart,client} infra/shared; do

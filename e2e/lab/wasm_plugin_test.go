@@ -104,7 +104,7 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	run := func(line string) {
 		t.Helper()
 		if out, err := s.RunShellCommand(ctx, line); err != nil {
-			t.Fatalf("%s: %v\n%s", line, err, out)
+			t.Fatalf("command %q failed: %v\n%s", line, err, out)
 		}
 	}
 	const reviewsWaypoint = "reviews-svc-waypoint"
@@ -172,7 +172,7 @@ func (s *meshTest) publishWasmPlugin(t *testing.T) string {
 	build.Dir, build.Env = "../parity/wasm/testdata/go",
 		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("go build failed: %v\n%s", err, out)
 	}
 	module, err := os.ReadFile(file)
 	if err != nil {

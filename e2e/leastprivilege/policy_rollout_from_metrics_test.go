@@ -80,7 +80,7 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	}
 	t.Run("first pod", func(t *testing.T) {
 		if status := callEcho(t, startWaypointPod(t, w, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
-			t.Fatal(status)
+			t.Fatalf("GET status = %v, want 200", status)
 		}
 		observed("curl")
 	})

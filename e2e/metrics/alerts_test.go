@@ -54,7 +54,7 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 			}
 		}
 		if got := p.queryLabelSets(rule.Expr); len(got) > 0 != expectedFiringAlerts[rule.Alert] {
-			t.Errorf("%s: %v", rule.Alert, got)
+			t.Errorf("query of alert %s = %v, want firing = %v", rule.Alert, got, expectedFiringAlerts[rule.Alert])
 		}
 		if !strings.Contains(string(page), "`"+rule.Alert+"`") {
 			t.Errorf("docs/guides/alerts.md has nothing about %s", rule.Alert)

@@ -78,6 +78,6 @@ spec:
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
 	for _, r := range m.Waypoint.UnsupportedConfigReport().FailClosedResources {
-		t.Errorf("%s: %s", r.KindAndName, r.Reason)
+		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 }

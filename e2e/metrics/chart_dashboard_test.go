@@ -112,7 +112,7 @@ func vectorSelectors(t *testing.T, expr string) (out []*parser.VectorSelector) {
 	t.Helper()
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
-		t.Fatalf("%s: %v", expr, err)
+		t.Fatalf("ParseExpr(%q) failed: %v", expr, err)
 	}
 	parser.Inspect(e, func(n parser.Node, _ []parser.Node) error {
 		if v, ok := n.(*parser.VectorSelector); ok {

@@ -233,11 +233,11 @@ func (s *promServer) queryRange(text string) promql.Matrix {
 	s.t.Helper()
 	q, err := s.queryEngine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.startTime, time.Now(), scrapeInterval)
 	if err != nil {
-		s.t.Fatalf("%s: %v", text, err)
+		s.t.Fatalf("NewRangeQuery(%q) failed: %v", text, err)
 	}
 	m, err := q.Exec(s.t.Context()).Matrix()
 	if err != nil {
-		s.t.Fatalf("%s: %v", text, err)
+		s.t.Fatalf("query %q failed: %v", text, err)
 	}
 	return m
 }

@@ -63,7 +63,7 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 			return samples, exemplars
 		}
 		if err != nil {
-			t.Fatalf("%s: %v", kind, err)
+			t.Fatalf("parsing the scrape as %s: %v", kind, err)
 		}
 		if entry != textparse.EntrySeries {
 			continue

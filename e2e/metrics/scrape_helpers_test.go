@@ -54,7 +54,7 @@ func httpGet(t *testing.T, url string) string {
 	b, err := io.ReadAll(resp.Body)
 	testutil.NoError(t, err)
 	if resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s", url, resp.Status)
+		t.Fatalf("GET %s = %s, want 200", url, resp.Status)
 	}
 	return string(b)
 }
@@ -105,6 +105,6 @@ func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, aut
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, errors.Join(err, resp.Body.Close()))
 	if resp.StatusCode != http.StatusOK {
-		t.Fatal(resp.Status)
+		t.Fatalf("GET status = %v, want 200", resp.Status)
 	}
 }

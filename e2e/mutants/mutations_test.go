@@ -61,7 +61,7 @@ func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 	build := exec.Command("go", "build", "-o", "p")
 	build.Dir = dir
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("go build failed: %v: %s", err, out)
 	}
 	prints := func(n int) string {
 		run := exec.Command(filepath.Join(dir, "p"))

@@ -152,7 +152,7 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, outcome,
 			exceptions[i].expectedOutcome)
 	case i < 0 && err != nil:
-		t.Errorf("%s (%s): %s", tc.Desc, tc.Requirement, outcome)
+		t.Errorf("h2spec case %q (%s) failed: %s", tc.Desc, tc.Requirement, outcome)
 	}
 }
 

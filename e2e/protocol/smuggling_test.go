@@ -133,7 +133,7 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 		}
 	}
 	for _, problem := range r.findAmbiguouslyFramedRequests() {
-		t.Error(problem)
+		t.Errorf("ambiguously framed request: %v", problem)
 	}
 	if golden.Updating() {
 		x.writeCases(t, intro, cases)

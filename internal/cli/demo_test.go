@@ -66,7 +66,7 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 		t.Fatal(err)
 	}
 	if replayed.Allowed < 20 || replayed.Denied == 0 || replayed.Unknown != 0 {
-		t.Errorf("%+v", replayed)
+		t.Errorf("replay = %+v, want at least 20 allowed, some denied and none unknown", replayed)
 	}
 	for _, g := range replayed.Groups {
 		if g.Client == "cluster.local/ns/default/sa/curl" && g.Method == http.MethodGet && g.Path == "/hello" {

@@ -40,7 +40,8 @@ func TestRequestCommand(t *testing.T) {
 		err := sendAdminRequest(context.Background(), &out, s.URL, c.method, c.path, c.body)
 		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) ||
 			c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
-			t.Errorf("%s %s: %q, %v", c.method, c.path, out.String(), err)
+			t.Errorf("sendAdminRequest(%s %s) = %q, %v, want output %q and error %q",
+				c.method, c.path, out.String(), err, c.want, c.err)
 		}
 	}
 	cmd := newRootCommand()
@@ -89,7 +90,7 @@ func TestVersionCommand(t *testing.T) {
 		cmd.SetOut(&out)
 		cmd.SetArgs(strings.Fields(args))
 		if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), want) {
-			t.Errorf("%s: %q, %v", args, out.String(), err)
+			t.Errorf("output of %s = %q, %v, want it to contain %q", args, out.String(), err, want)
 		}
 	}
 }
@@ -127,7 +128,7 @@ func TestProxyCommandPrintsHelp(t *testing.T) {
 	cmd.SetOut(&out)
 	cmd.SetArgs([]string{"proxy", "waypoint", "--help"})
 	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "--log_output_level") {
-		t.Errorf("%q, %v", out.String(), err)
+		t.Errorf("help = %q, %v, want it to list --log_output_level", out.String(), err)
 	}
 }
 
@@ -140,7 +141,7 @@ func TestProxyRejectsInvalidBootstrap(t *testing.T) {
 		"gateway":        {"waypoint", "--domain", "default.svc.cluster.local"},
 	} {
 		if err := runProxy(context.Background(), args, nil); err == nil || !strings.Contains(err.Error(), wantErr) {
-			t.Errorf("%v: %v", args, err)
+			t.Errorf("runProxy(%v) = %v, want an error that contains %q", args, err, wantErr)
 		}
 	}
 }
@@ -166,6 +167,6 @@ func TestXDSKeepaliveFromBootstrap(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout = 5*time.Minute, 20*time.Second
 	if c := xdsConfig(b); c.Keepalive != 5*time.Minute || c.KeepaliveTimeout != 20*time.Second {
-		t.Errorf("%v, %v", c.Keepalive, c.KeepaliveTimeout)
+		t.Errorf("keepalive interval and timeout = %v, %v, want 5m0s, 20s", c.Keepalive, c.KeepaliveTimeout)
 	}
 }

@@ -44,7 +44,7 @@ func TestFilenameFlagIsConsistent(t *testing.T) {
 		}
 		found = append(found, c.Name())
 		if err := c.ParseFlags([]string{"-f", "a", "--filename", "b,c", "--file", "d", "--files=e"}); err != nil {
-			t.Fatalf("%s: %v", c.CommandPath(), err)
+			t.Fatalf("%s: ParseFlags() failed: %v", c.CommandPath(), err)
 		}
 		list, ok := f.Value.(pflag.SliceValue)
 		if f.Name != "filename" || !ok || !slices.Equal(list.GetSlice(), []string{"a", "b,c", "d", "e"}) {

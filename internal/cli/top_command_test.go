@@ -82,16 +82,16 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(w.Routes) != 1 || w.DurationSeconds < 0.4 {
-		t.Fatalf("%+v", w)
+		t.Fatalf("interval = %+v, want one route and at least 0.4s", w)
 	}
 	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 ||
 		r.DeniedRequests < r.Requests/2-1 || r.DeniedRequests > r.Requests/2+1 ||
 		r.P50LatencyMillis <= 0 || r.P99LatencyMillis < r.P50LatencyMillis || r.RequestsPerSecond < 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("route = %+v, want helloworld with half of its requests denied, no errors and a positive latency", r)
 	}
 	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].DecisionsInWindow == 0 ||
 		p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].DecisionsInWindow == 0 {
-		t.Errorf("%+v", p)
+		t.Errorf(`policies = %+v, want denials by "none" followed by allows by default/allow-get`, p)
 	}
 
 	// Without --once, the command keeps printing until it is interrupted.
@@ -149,7 +149,7 @@ func TestTopErrorMessages(t *testing.T) {
 		root := newRootCommand()
 		root.SetArgs([]string{"top", "--once", "--admin", c.url, "--interval", c.interval})
 		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", c.url, err)
+			t.Errorf("top of %s: error = %v, want it to contain %q", c.url, err, c.want)
 		}
 	}
 }

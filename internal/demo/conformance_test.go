@@ -168,7 +168,8 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 			agree, differ := conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected),
 				conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
-				t.Errorf("%+v", results)
+				t.Errorf("results = %+v, want matches, no failures, and mismatches only with an injected fault",
+					results)
 			}
 		})
 	}
@@ -201,7 +202,8 @@ func TestConformanceFindsFaults(t *testing.T) {
 			if (differ == 0) != (fault.name == "none") ||
 				conformance.CountResultsWithOutcome(results, conformance.OutcomeFailed) > 0 ||
 				differ+conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected) < 100 {
-				t.Error(report.String())
+				t.Errorf("want at least 100 results, no failures, and mismatches only with an injected fault; got:\n%v",
+					report.String())
 			}
 		})
 	}

@@ -140,7 +140,7 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 8
 `})
 	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 ||
 		body != "mine" {
-		t.Errorf("%d %s", status, body)
+		t.Errorf("GET / = %d %s, want 200 mine", status, body)
 	}
 	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
 		t.Errorf("a targetPort that no container has: %d %s, want 503 as in a cluster", status, body)
@@ -235,11 +235,11 @@ spec:
 `})
 	if status, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 ||
 		!strings.Contains(body, "Hello version") {
-		t.Errorf("%d %s", status, body)
+		t.Errorf(`GET /hello as admin = %d %s, want 200 with "Hello version"`, status, body)
 	}
 	// A denied connection yields no response.
 	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 {
-		t.Errorf("%d %s", status, body)
+		t.Errorf("GET /hello = %d %s, want 502", status, body)
 	}
 }
 

@@ -184,7 +184,7 @@ func TestDefaultDestinationPrefersUserService(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, _, err := findDestination(mesh, ""); err != nil || s.Name != "zoo" {
-		t.Errorf("%v %v", s, err)
+		t.Errorf("findDestination() = %v, %v, want Service zoo", s, err)
 	}
 }
 

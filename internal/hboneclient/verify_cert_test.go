@@ -34,7 +34,7 @@ func TestVerifyWaypointCert(t *testing.T) {
 		"waypoint": false,
 	} {
 		if err := verifyWaypointCert(s, mesh.RootCertPool(), identity); (err == nil) != good {
-			t.Errorf("%q: %v", identity, err)
+			t.Errorf("verifyWaypointCert(%q) = %v, want valid = %v", identity, err, good)
 		}
 		if verifyWaypointCert(s, other.RootCertPool(), identity) == nil {
 			t.Errorf("%q: the certificate of another mesh is taken", identity)

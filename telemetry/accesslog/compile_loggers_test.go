@@ -223,7 +223,7 @@ func TestJSONFormatAndStreamLoggers(t *testing.T) {
 			`{"name":"b","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog"}}`),
 	}, Outputs{Files: files}, format.Options{})
 	if len(unsupported) > 0 {
-		t.Fatal(unsupported)
+		t.Fatalf("unsupported settings = %v, want none", unsupported)
 	}
 	logs.Log(&telemetry.Record{ResponseCode: 204, Method: "PUT"})
 	files.Close()

@@ -228,7 +228,7 @@ func mustCompileLoggers(t *testing.T, s *Services, loggers ...string) *Logs {
 	}
 	logs, unsupported := Compile(list, Outputs{Services: s}, format.Options{})
 	if len(unsupported) > 0 {
-		t.Fatal(unsupported)
+		t.Fatalf("unsupported settings = %v, want none", unsupported)
 	}
 	return logs
 }

@@ -159,7 +159,8 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 		}
 		if err != nil || r.Header.Get("Content-Type") != "application/x-protobuf" || r.URL.Path != "/v1/logs" ||
 			r.Header.Get("X-Tenant") != "blue" {
-			t.Errorf("%s %v: %v", r.URL, r.Header, err)
+			t.Errorf("export request = %s %v (error: %v), want protobuf at /v1/logs with X-Tenant: blue",
+				r.URL, r.Header, err)
 		}
 	}))
 	defer server.Close()
@@ -175,7 +176,7 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, logger)}, Outputs{Services: s},
 		format.Options{Env: env})
 	if len(unsupported) > 0 {
-		t.Fatal(unsupported)
+		t.Fatalf("unsupported settings = %v, want none", unsupported)
 	}
 	r := sampleRecord()
 	logs.Log(&r)

@@ -56,6 +56,6 @@ func TestBlockedOpenBuffersLines(t *testing.T) {
 	defer func() { _ = r.Close() }()
 	b := make([]byte, 100)
 	if n, err := r.Read(b); string(b[:n]) != "a line\n" {
-		t.Errorf("%q, %v", b[:n], err)
+		t.Errorf("Read() = %q, %v, want \"a line\n\"", b[:n], err)
 	}
 }

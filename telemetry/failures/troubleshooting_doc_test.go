@@ -86,7 +86,7 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 			reason, err1 := strconv.Unquote(m[3])
 			hint, err2 := strconv.Unquote(m[4])
 			if err1 != nil || err2 != nil {
-				t.Fatal(path, err1, err2)
+				t.Fatalf("unquoting the reason and hint in %v: %v, %v", path, err1, err2)
 			}
 			// Prefer the first message for an HTTP request over one for a TCP
 			// session.

@@ -62,7 +62,8 @@ func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 				body, err := io.ReadAll(r.Body)
 				if err != nil || string(body) != "batch" || r.Host != "otel.obs" || r.URL.Path != "/v1/logs" ||
 					r.Header.Get("X-Token") != "secret" {
-					t.Errorf("%s %s %v: %q, %v", r.Host, r.URL, r.Header, body, err)
+					t.Errorf(`request = %s %s %v: %q, %v, want "batch" sent to otel.obs/v1/logs with X-Token: secret`,
+						r.Host, r.URL, r.Header, body, err)
 				}
 				w.WriteHeader(c.statuses[n])
 				n++

@@ -448,7 +448,7 @@ func TestGRPCResponseStatusLabel(t *testing.T) {
 	} {
 		r := telemetry.Record{GRPC: c.grpc, GRPCStatus: c.status, ResponseCode: c.code}
 		if got := httpLabels(&r)[2]; got != (labelPair{"grpc_response_status", c.want}) {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("%+v: label = %v, want grpc_response_status=%q", c, got, c.want)
 		}
 	}
 }

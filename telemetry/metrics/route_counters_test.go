@@ -43,7 +43,7 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	}
 	request(200, 1) // not counted before the first Snapshot
 	if got, _ := r.Snapshot(); got != nil {
-		t.Errorf("%+v", got)
+		t.Errorf("first Snapshot() = %+v, want nil", got)
 	}
 	request(200, 100*time.Microsecond)
 	request(404, 100*time.Microsecond)

@@ -21,7 +21,7 @@ func TestTagExtractionMatchesEnvoy(t *testing.T) {
 	} {
 		s.EnvoyCounter(name).Inc()
 		if n, ok := s.Lookup(name); !ok || n != 1 || s.EnvoyCounter(name).Value() != 1 {
-			t.Errorf("%s: %d %v", name, n, ok)
+			t.Errorf("Lookup(%q) = %d, %v, want 1, true", name, n, ok)
 		}
 	}
 	const want = `# TYPE envoy_http_rbac counter

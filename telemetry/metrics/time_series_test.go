@@ -161,7 +161,7 @@ func TestRemovedLabelsReduceCardinality(t *testing.T) {
 		c.ObserveHTTP(&r)
 	}
 	if card := m.Cardinality(); card.LabelSets != 1 || card.Refused != 0 {
-		t.Errorf("%+v", card)
+		t.Errorf("Cardinality() = %+v, want one label set and none refused", card)
 	}
 }
 
@@ -181,7 +181,8 @@ func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 		if strings.HasPrefix(line, "istio_tcp") &&
 			(strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`)) ||
 			strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`) {
-			t.Error(line)
+			t.Errorf(`series = %v, want response_code="2xx" on HTTP metrics, and mine="1" but no response_code on `+
+				"TCP metrics", line)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	got := <-w.Requests
 	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` ||
 		got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
-		t.Errorf("%+v", got)
+		t.Errorf("watched request = %+v, want a 403 on port 80 after 1.5ms, denied by shop/read for its method", got)
 	}
 	w.Close()
 	w.Close()

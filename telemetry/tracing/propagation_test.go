@@ -51,7 +51,7 @@ func TestSamplingDecision(t *testing.T) {
 	} {
 		got, reason := newTracer(t, p, c.config).Decide(c.headers, c.id)
 		if reason != c.want || c.digit != 0 && got[traceReasonDigitIndex] != c.digit || c.digit == 0 && got != c.id {
-			t.Errorf("%s: %s %v", c.name, got, reason)
+			t.Errorf("%s: Decide() = %s, %v, want reason %v and the matching request ID", c.name, got, reason, c.want)
 		}
 	}
 	tr, _, err := p.Tracer(parseTracingConfig(t, `{}`), RequestIDConfig{})
@@ -90,7 +90,7 @@ func TestRequestIDsAreUniqueUUIDs(t *testing.T) {
 		}
 	}
 	if c, err := CompileRequestID(nil); err != nil || c != DefaultRequestID {
-		t.Errorf("%v %v", c, err)
+		t.Errorf("CompileRequestID(nil) = %v, %v, want DefaultRequestID", c, err)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	tr := newTracer(t, p, `{`+fullSamplingJSON+`}`)
 	newID, reason := tr.Decide(headerMap{}, testRequestID)
 	if reason != Sampled || newID[traceReasonDigitIndex] != '9' {
-		t.Errorf("%s %v", newID, reason)
+		t.Errorf("Decide() = %s, %v, want Sampled and an ID with the reason digit 9", newID, reason)
 	}
 	span := tr.Start(headerMap{}, reason)
 	out := headerMap{"b3": "1"}

@@ -117,7 +117,7 @@ func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 func mustDecodeJSON(t *testing.T, text []byte) (v any) {
 	t.Helper()
 	if err := json.Unmarshal(text, &v); err != nil {
-		t.Errorf("%s: %v", text, err)
+		t.Errorf("decoding %s: %v", text, err)
 	}
 	return v
 }

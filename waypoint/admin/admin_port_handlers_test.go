@@ -23,7 +23,7 @@ import (
 func parseProtoJSON[T proto.Message](t *testing.T, body string, into T) T {
 	t.Helper()
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal([]byte(body), into); err != nil {
-		t.Fatalf("%v\n%s", err, body)
+		t.Fatalf("decoding the response: %v\n%s", err, body)
 	}
 	return into
 }
@@ -55,7 +55,7 @@ func TestClustersEndpoint(t *testing.T) {
 		}
 		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 ||
 			!c.GetAddedViaApi() {
-			t.Errorf("%v", c)
+			t.Errorf("cluster status = %v, want added via API, with a healthy host of weight 1", c)
 		}
 		stats := map[string]uint64{}
 		for _, st := range h.GetStats() {
@@ -87,14 +87,14 @@ func TestLoggingEndpoint(t *testing.T) {
 	if got := w.expectStatus(http.StatusOK, http.MethodPost,
 		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
 		!strings.Contains(got, "\n  rbac: critical\n") {
-		t.Error(got)
+		t.Errorf("POST /logging?jwt=trace = %q, want jwt at trace and rbac at critical", got)
 	}
 	for _, bad := range []string{
 		"level=loud", "nobody=debug", "paths=rbac", "paths=rbac:debug,nobody:info", "level=info&rbac=debug",
 	} {
 		if got := w.expectStatus(http.StatusBadRequest, http.MethodPost,
 			"/logging?"+bad); !strings.Contains(got, "usage: /logging?") {
-			t.Error(got)
+			t.Errorf("POST /logging?%v = %q, want the usage text", bad, got)
 		}
 	}
 	if got := w.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
@@ -107,7 +107,7 @@ func TestInfoEndpoints(t *testing.T) {
 	info := parseProtoJSON(t, w.getAdminBody("/server_info"), &adminv3.ServerInfo{})
 	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") ||
 		strings.Count(info.GetVersion(), "/") != 4 {
-		t.Errorf("%v", info)
+		t.Errorf("GET /server_info = %v, want node %v and a five-part version with the commit and 1.2.3", info, nodeID)
 	}
 	var script struct{ State string }
 	if err := json.Unmarshal([]byte(w.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
@@ -116,15 +116,15 @@ func TestInfoEndpoints(t *testing.T) {
 
 	certs := parseProtoJSON(t, w.getAdminBody("/certs"), &adminv3.Certificates{})
 	if len(certs.GetCertificates()) != 2 {
-		t.Fatalf("%v", certs)
+		t.Fatalf("GET /certs = %v, want two certificates", certs)
 	}
 	root, leaf := certs.GetCertificates()[0].GetCaCert(), certs.GetCertificates()[1].GetCertChain()
 	if len(root) != 1 || len(leaf) != 1 {
-		t.Fatalf("%v", certs)
+		t.Fatalf("GET /certs = %v, want one root and one leaf", certs)
 	}
 	if c := leaf[0]; c.GetPath() != "default" || c.GetSerialNumber() != "abc" || c.GetDaysUntilExpiration() != 2 ||
 		c.GetSubjectAltNames()[0].GetUri() != "spiffe://cluster.local/ns/ns/sa/w" || c.GetExpirationTime() == nil {
-		t.Errorf("%v", c)
+		t.Errorf(`leaf = %v, want "default" with serial abc, the waypoint's URI SAN and two days left`, c)
 	}
 
 	_, port, _ := strings.Cut(w.adminServer.PrometheusAddr().String(), "]:")
@@ -140,29 +140,29 @@ func TestInfoEndpoints(t *testing.T) {
 	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" ||
 		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
 		len(last.GetAdditionalLocalAddresses()) != 1 {
-		t.Errorf("%v", statuses)
+		t.Errorf("listeners = %v, want connect_terminate last, on port 15008 with one additional address", statuses)
 	}
 
 	if m := parseProtoJSON(t, w.getAdminBody("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
 		m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
-		t.Errorf("%v", m)
+		t.Errorf("GET /memory = %v, want 0 < allocated <= heap size <= physical bytes", m)
 	}
 	if got := w.getAdminBody("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
 		strings.Contains(got, "cluster ") {
-		t.Error(got)
+		t.Errorf("GET /init_dump = %q, want the secret kubernetes://never and no cluster", got)
 	}
 	if got := w.getAdminBody("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
 		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
-		t.Error(got)
+		t.Errorf("GET / = %q, want a link to /config_dump and no way to change state", got)
 	}
 	if got := w.getAdminBody("/help"); !strings.Contains(got, "\n  /logging: ") {
-		t.Error(got)
+		t.Errorf("GET /help = %q, want it to list /logging", got)
 	}
 	if got := w.getAdminBody("/hot_restart_version"); got != "disabled\n" {
-		t.Error(got)
+		t.Errorf("GET /hot_restart_version = %q, want disabled", got)
 	}
 	if got := w.getAdminBody("/contention"); !strings.Contains(got, "waited") {
-		t.Error(got)
+		t.Errorf(`GET /contention = %q, want it to contain "waited"`, got)
 	}
 	if !json.Valid([]byte(w.getAdminBody("/runtime"))) {
 		t.Error("/runtime is not JSON")
@@ -183,7 +183,7 @@ func TestBugReportEndpoints(t *testing.T) {
 		}
 	}
 	if got := w.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
-		t.Error(got)
+		t.Errorf("GET //stats//prometheus = %q, want it to contain istio_build", got)
 	}
 	w.expectStatus(http.StatusNotFound, http.MethodGet, "/nothing")
 	w.expectStatus(http.StatusMethodNotAllowed, http.MethodDelete, "/clusters")
@@ -192,25 +192,25 @@ func TestBugReportEndpoints(t *testing.T) {
 func TestReadyEndpointReportsServerState(t *testing.T) {
 	w := newTestEnv(t)
 	if got := w.getAdminBody("/ready"); got != "LIVE\n" {
-		t.Error(got)
+		t.Errorf("GET /ready = %q, want LIVE", got)
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/fail")
 	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
-		t.Error(got)
+		t.Errorf("GET /ready = %q, want DRAINING", got)
 	}
 	if got := w.getAdminBody("/stats?filter=^server.(state|live)$"); got != "server.live: 0\nserver.state: 1\n" {
-		t.Error(got)
+		t.Errorf("GET /stats = %q, want server.live 0 and server.state 1", got)
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/ok")
 	w.expectStatus(http.StatusOK, http.MethodGet, "/ready")
 	reason := errors.New("not yet")
 	w.readyErr.Store(&reason)
 	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "INITIALIZING\n" {
-		t.Error(got)
+		t.Errorf("GET /ready = %q, want INITIALIZING", got)
 	}
 	w.draining.Store(true)
 	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
-		t.Error(got)
+		t.Errorf("GET /ready = %q, want DRAINING", got)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestMutatingEndpoints(t *testing.T) {
 	// request.
 	if a := w.do(http.MethodPost, w.adminServer.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
 		a.header.Get("Content-Length") != "3" {
-		t.Errorf("%+v", a)
+		t.Errorf("POST /quitquitquit = %+v, want OK with Content-Length: 3", a)
 	}
 	<-w.quitCalls
 	w.expectStatus(http.StatusNotImplemented, http.MethodPost, "/reset_counters")
@@ -279,7 +279,7 @@ func TestStatsEndpoint(t *testing.T) {
 	if err := json.Unmarshal([]byte(w.getAdminBody("/stats?format=json&filter=server.memory_heap_size")),
 		&all); err != nil ||
 		len(all.Stats) != 1 || all.Stats[0].Value == 0 {
-		t.Errorf("%v, %v", all, err)
+		t.Errorf("GET /stats?format=json = %v, %v, want one nonzero heap size", all, err)
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
 		prom := w.getAdminBody(path)
@@ -287,7 +287,8 @@ func TestStatsEndpoint(t *testing.T) {
 			"# TYPE envoy_cluster_upstream_cx_active "+
 				"gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
 			strings.Contains(prom, "istio_build") || strings.Contains(prom, "server_uptime") {
-			t.Error(prom)
+			t.Errorf("GET %v = %q, want the xds-grpc connection gauge, without istio_build or server_uptime",
+				path, prom)
 		}
 	}
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?filter=(")
@@ -317,12 +318,12 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	var c metrics.Cardinality
 	if err := json.Unmarshal([]byte(w.getAdminBody("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
 		c.Labels[0].Name != "response_code" {
-		t.Errorf("%v %+v", err, c)
+		t.Errorf("GET /series = %+v, %v, want 7 label sets with response_code first", c, err)
 	}
 	// A metrics filter keeps only the matching series and their TYPE line.
 	got = w.getAdminBody("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
 	if strings.Count(got, "\n") != 3 || !strings.HasPrefix(got, "# TYPE istio_requests_total counter\n") {
-		t.Error(got)
+		t.Errorf("filtered metrics = %q, want the TYPE line and two series of istio_requests_total", got)
 	}
 }
 
@@ -353,6 +354,6 @@ func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 	}
 	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" ||
 		c.Fields[0].Class != "inert" || c.Settings[0].Setting != "env FOO" || !c.Settings[0].Loud {
-		t.Errorf("%+v", c)
+		t.Errorf("report = %+v, want supported, rejected and inert fields, and a warning about env FOO", c)
 	}
 }

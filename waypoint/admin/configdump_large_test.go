@@ -126,6 +126,6 @@ func TestDumpHandlesLargeExtension(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !json.Valid(got.Bytes()) || !strings.Contains(got.String(), `"stat_prefix": "`+name+`"`) {
-		t.Errorf("%.600s", got.String())
+		t.Errorf("dump = %.600s, want valid JSON with the whole stat_prefix", got.String())
 	}
 }

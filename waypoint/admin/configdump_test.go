@@ -39,7 +39,7 @@ func parseConfigDump(t *testing.T, body string) map[string]*anypb.Any {
 	var d adminv3.ConfigDump
 	o := protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: istioctlTypeResolver{protoregistry.GlobalTypes}}
 	if err := o.Unmarshal([]byte(body), &d); err != nil {
-		t.Fatalf("%v\n%s", err, body)
+		t.Fatalf("decoding the response: %v\n%s", err, body)
 	}
 	out := map[string]*anypb.Any{}
 	for _, a := range d.GetConfigs() {
@@ -266,12 +266,12 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 	}
 	var c adminv3.ClustersConfigDump_DynamicCluster
 	if len(d.GetConfigs()) != 1 || d.GetConfigs()[0].UnmarshalTo(&c) != nil {
-		t.Fatal(one)
+		t.Fatalf("filtered dump = %v, want one cluster", one)
 	}
 	if m, err := c.GetCluster().UnmarshalNew(); err != nil || !proto.Equal(m, &clusterv3.Cluster{
 		Name: "main_internal", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 	}) {
-		t.Errorf("%v, %v", m, err)
+		t.Errorf("masked cluster = %v, %v, want only the name main_internal and the type STATIC", m, err)
 	}
 
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?mask=nonsense")

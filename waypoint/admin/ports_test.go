@@ -18,11 +18,11 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 	w := newTestEnv(t)
 	health := w.adminServer.HealthListenerAddr()
 	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
-		t.Errorf("%+v", a)
+		t.Errorf("GET /healthz/ready = %+v, want 200 with an empty body", a)
 	}
 	for _, path := range []string{"/", "/ready", "/config_dump", "/stats/prometheus", "/healthz"} {
 		if a := w.do(http.MethodGet, health, path); a.status != http.StatusNotFound {
-			t.Errorf("%s: %+v", path, a)
+			t.Errorf("GET %s = %+v, want 404", path, a)
 		}
 	}
 	reason := errors.New("config not received from XDS server (is Istiod running?): cds updates: 0 successful")
@@ -30,7 +30,7 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 	for range 3 {
 		if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable ||
 			!strings.Contains(a.body, "is Istiod running?") {
-			t.Errorf("%+v", a)
+			t.Errorf(`GET /healthz/ready = %+v, want 503 with "is Istiod running?"`, a)
 		}
 	}
 	if n := strings.Count(w.log.String(), "Envoy proxy is NOT ready: config not received"); n != 1 {
@@ -55,7 +55,7 @@ func TestStatusPort(t *testing.T) {
 	w := newTestEnv(t)
 	status := w.adminServer.StatusAddr()
 	if a := w.do(http.MethodGet, status, "/healthz/ready"); a.status != http.StatusOK {
-		t.Errorf("%+v", a)
+		t.Errorf("GET /healthz/ready = %+v, want 200", a)
 	}
 	for _, path := range []string{"/stats/prometheus", "/metrics"} {
 		a := w.do(http.MethodGet, status, path)
@@ -63,7 +63,7 @@ func TestStatusPort(t *testing.T) {
 			strings.Index(a.body, "envoy_server_live")
 		if a.status != http.StatusOK || agent < 0 || proxy < agent ||
 			!strings.HasPrefix(a.header.Get("Content-Type"), "text/plain; version=0.0.4") {
-			t.Errorf("%s: %+v", path, a)
+			t.Errorf("GET %s = %+v, want 200 in the text format, with agent metrics before proxy metrics", path, a)
 		}
 		for _, want := range []string{`istio_agent_cert_expiry_seconds{resource_name="ROOTCA"}`,
 			`istio_agent_cert_expiry_seconds{resource_name="default"}`, "istio_agent_xds_proxy_responses",
@@ -78,10 +78,10 @@ func TestStatusPort(t *testing.T) {
 	zipped := w.doWithHeader(http.MethodGet, status, "/metrics", http.Header{"Accept-Encoding": {"gzip"}})
 	z, err := gzip.NewReader(strings.NewReader(zipped.body))
 	if err != nil || zipped.header.Get("Content-Encoding") != "gzip" {
-		t.Fatal(err, zipped.header)
+		t.Fatalf("gzip.NewReader() = %v with headers %v, want a gzip response", err, zipped.header)
 	}
 	if text, err := io.ReadAll(z); err != nil || !strings.Contains(string(text), "istio_build{") {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("decompressed metrics = %s, %v, want them to contain istio_build", text, err)
 	}
 
 	for path, want := range map[string]int{
@@ -98,10 +98,10 @@ func TestStatusPort(t *testing.T) {
 		}
 	}
 	if a := w.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-w.drainCalls {
-		t.Errorf("%+v", a)
+		t.Errorf("POST /drain = %+v, want 200 and a drain", a)
 	}
 	if a := w.do(http.MethodPost, status, "/quitquitquit"); a.status != http.StatusOK {
-		t.Errorf("%+v", a)
+		t.Errorf("POST /quitquitquit = %+v, want 200", a)
 	}
 	<-w.quitCalls
 }
@@ -255,11 +255,11 @@ func TestPrometheusPortServesOnlyProxyMetrics(t *testing.T) {
 	a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), "/stats/prometheus")
 	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||
 		strings.Contains(a.body, "istio_agent_") {
-		t.Errorf("%+v", a)
+		t.Errorf("GET /stats/prometheus = %+v, want 200 with istio_build and without agent metrics", a)
 	}
 	for _, path := range []string{"/", "/metrics", "/config_dump", "/stats"} {
 		if a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), path); a.status != http.StatusNotFound {
-			t.Errorf("%s: %d", path, a.status)
+			t.Errorf("GET %s = %d, want 404", path, a.status)
 		}
 	}
 }
@@ -280,7 +280,8 @@ func TestListenAddresses(t *testing.T) {
 	src = w.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
 	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthListenerAddr() == nil {
-		t.Errorf("%v %v %v", err, none.AdminAddr(), none.HealthListenerAddr())
+		t.Errorf("Listen() = %v with admin address %v and health address %v, want only a health address",
+			err, none.AdminAddr(), none.HealthListenerAddr())
 	}
 	none.Close()
 	none.Close()

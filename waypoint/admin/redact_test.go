@@ -98,16 +98,16 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 	}
 	if got := string(js); !strings.Contains(got, `"undecoded_sha256"`) ||
 		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
-		t.Error(got)
+		t.Errorf("dump = %v, want the cluster's name and undecoded_sha256", got)
 	}
 	nameless := testutil.Any(clusterWithTransportSocket(&anypb.Any{Value: []byte("x")}))
 	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(nameless)})
 	if err != nil || !strings.Contains(string(js), typeURLPrefix+"envoy.config.cluster.v3.Cluster") {
-		t.Errorf("%s, %v", js, err)
+		t.Errorf("dump = %s, %v, want the cluster's type URL", js, err)
 	}
 	garbage := &anypb.Any{TypeUrl: typeURLPrefix + "envoy.config.cluster.v3.Cluster", Value: []byte{0xff}}
 	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(garbage)})
 	if err != nil || !strings.Contains(string(js), "undecoded_bytes") {
-		t.Errorf("%s, %v", js, err)
+		t.Errorf("dump = %s, %v, want it to contain undecoded_bytes", js, err)
 	}
 }

@@ -226,12 +226,12 @@ func (w *testEnv) loadSampleResources(file string) {
 	}
 	var r discoveryv3.DiscoveryResponse
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, &r); err != nil {
-		w.t.Fatal(file, err)
+		w.t.Fatalf("parsing %v: %v", file, err)
 	}
 	for _, a := range r.GetResources() {
 		m, err := a.UnmarshalNew()
 		if err != nil {
-			w.t.Fatal(file, err)
+			w.t.Fatalf("parsing %v: %v", file, err)
 		}
 		w.addResource(m)
 	}

@@ -49,7 +49,7 @@ func FuzzLoad(f *testing.F) {
 				"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true", env},
 		})
 		if (err == nil) != (b != nil) {
-			t.Errorf("%v %v", b, err)
+			t.Errorf("Load() = %v, %v, want either settings or an error", b, err)
 		}
 	})
 }

@@ -195,9 +195,9 @@ func TestParseFlags(t *testing.T) {
 				t.Errorf("%s: error %v, want %q", tc.args, err, tc.err)
 			}
 		case err != nil:
-			t.Errorf("%s: %v", tc.args, err)
+			t.Errorf("ParseFlags(%q) failed: %v", tc.args, err)
 		case !tc.want(f) || len(rep) != tc.rep:
-			t.Errorf("%s: %+v %v", tc.args, f, rep)
+			t.Errorf("ParseFlags(%q) = %+v, %v, want the test case's flags and %v reports", tc.args, f, rep, tc.rep)
 		}
 	}
 }
@@ -243,7 +243,8 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 		b := loadWithEnv(t, c.env)
 		if b.LogDenialReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life ||
 			fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
-			t.Errorf("%s: %v %+v %v", c.env, b.LogDenialReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges)
+			t.Errorf("with %s: denial reasons, lifetime and DNS ranges = %v %+v %v, quiet = %v, want %+v",
+				c.env, b.LogDenialReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges, b.DisableFailureLog, c)
 		}
 		if reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 			return strings.Contains(r.Setting, gowaypointEnvPrefix)

@@ -228,7 +228,7 @@ func TestConnectionLimitAllowsOnePerHost(t *testing.T) {
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: noCircuitBreakerLimit}})
 	for _, h := range c.Hosts() {
 		if err := sendGet(h); err != nil {
-			t.Errorf("%s: %v", h.EndpointKey, err)
+			t.Errorf("GET to %s failed: %v", h.EndpointKey, err)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}
 		_ = conn.Close()
 		if got := <-received; got != want || b.ServerName != "" {
-			t.Errorf("%+v: %q", b, got)
+			t.Errorf("backend %+v received %q, want %q and no server name", b, got, want)
 		}
 	}
 }
@@ -200,7 +200,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 				f.t.Errorf("beyond max_requests: %v", err)
 			}
 			if got := sendRequestAndReleaseStream(&l, "/"); got != "1" {
-				f.t.Error(got)
+				f.t.Errorf(`response = %q, want "1"`, got)
 			}
 			h.EndRequest()
 			time.Sleep(time.Second)
@@ -373,7 +373,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 				h.Stats.ConnectTotal.Load(),
 				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(),
 				c.ConnectionsTotal.Load()); got != counts {
-				f.t.Errorf("%s: %s", when, got)
+				f.t.Errorf("%s: counters = %s, want %v", when, got, counts)
 			}
 		}
 		h.TryBeginTCPSession()

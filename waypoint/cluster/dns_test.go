@@ -131,7 +131,7 @@ func TestMatchesWildcard(t *testing.T) {
 		{"*", "a", true},
 	} {
 		if matchesWildcard(c.wildcard, c.host) != c.want {
-			t.Errorf("%+v", c)
+			t.Errorf("matchesWildcard(%q, %q) = %v, want %v", c.wildcard, c.host, !c.want, c.want)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func TestMatchesWildcard(t *testing.T) {
 func TestEmptyDNSResponseIsAnError(t *testing.T) {
 	c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": {}}), Options{}, nil)
 	if got := pickAddressOrError(c, "a.example.com"); got != `name "a.example.com": DNS returned no addresses` {
-		t.Error(got)
+		t.Errorf(`picked address = %q, want the error "DNS returned no addresses"`, got)
 	}
 }
 
@@ -174,7 +174,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 				e := h.Endpoint()
 				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key ||
 					e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
-					t.Errorf("%s: %+v", when, e)
+					t.Errorf("%s: endpoint = %+v, want its key as name and addresses, and a TLS key only with a "+
+						"hostname", when, e)
 				}
 			}
 			if strings.TrimSpace(got) != endpoints || z.lookupCount("a") != a || z.lookupCount("b") != b {
@@ -316,7 +317,7 @@ func TestDNSQueryIsRetransmitted(t *testing.T) {
 		_ = ours.Close()
 		if got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ",
 			time.Since(start)); got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
-			t.Error(got)
+			t.Errorf("queries = %q, want one and two at 0s, two again at 1s and 2s, and a timeout at 2.5s", got)
 		}
 	})
 }

@@ -150,7 +150,7 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 			return h.Endpoint().Hops[0].Dial
 		}
 		if got := dial("a.example.com"); got != "198.51.100.1:80" {
-			t.Error(got)
+			t.Errorf("dial(a.example.com) = %q, want 198.51.100.1:80", got)
 		}
 		z.setAddrs("a.example.com", "198.51.100.9")
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
@@ -163,7 +163,7 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 			t.Errorf("when the server fails: %s", got)
 		}
 		if got := dial("b.example.com"); got != "nowhere" {
-			t.Error(got)
+			t.Errorf(`dial(b.example.com) = %q, want "nowhere"`, got)
 		}
 		z.setAddrs("b.example.com", "198.51.100.5")
 		if got := dial("b.example.com"); got != "198.51.100.5:80" {

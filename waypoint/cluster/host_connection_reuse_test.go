@@ -388,7 +388,7 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 				h, _ := f.cluster.PickHost(pick)
 				if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
 					e.Address != pick.OriginalDst || e.Weight != 1 {
-					f.t.Errorf("%+v", e)
+					f.t.Errorf("endpoint = %+v, want via/10.0.0.1:80 with the original destination and weight 1", e)
 				}
 				c.do(f, h)
 				time.Sleep(c.stays - time.Second)
@@ -452,7 +452,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 		withBothHTTPVersions(t, compiled.Cluster{Headers: heads}, func(f *fakeKubernetesNode, h *Host) {
 			if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil),
 				"/long"); !strings.Contains(got, "head") {
-				f.t.Errorf("%+v: %s", heads, got)
+				f.t.Errorf("with limits %+v: GET /long = %s, want an error about the response headers", heads, got)
 			}
 		})
 	}

@@ -301,7 +301,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		for _, h := range c.Hosts() {
 			if h.Liveness() != Unreachable {
-				t.Errorf("%s: %v", h.EndpointKey, h.Liveness())
+				t.Errorf("%s: Liveness() = %v, want Unreachable", h.EndpointKey, h.Liveness())
 			}
 			p.setBehavior(h, podHealthy)
 		}

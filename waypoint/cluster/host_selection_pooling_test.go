@@ -191,7 +191,7 @@ func TestOriginalDestination(t *testing.T) {
 	}
 	h2, _ := c.PickHost(&PickContext{OriginalDst: dst})
 	if h1 != h2 || h1.Endpoint().Hops[0].Dial != "10.244.0.7:15008" {
-		t.Errorf("%v %v", h1.Endpoint(), h2.Endpoint())
+		t.Errorf("PickHost() = %v, then %v, want the same host at 10.244.0.7:15008", h1.Endpoint(), h2.Endpoint())
 	}
 	if _, err := c.PickHost(&PickContext{}); err == nil {
 		t.Error("no destination, and yet a host")
@@ -322,6 +322,6 @@ func TestConnectErrorReportsFailedStep(t *testing.T) {
 	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
 	if !errors.As(err, &ce) || ce.FailedDialOrHandshakeStep != "dial "+addr {
-		t.Errorf("%v", err)
+		t.Errorf(`AcquireStream() error = %v, want a ConnectError in the step "dial %v"`, err, addr)
 	}
 }

@@ -64,7 +64,7 @@ func TestPriorityTrafficShares(t *testing.T) {
 				}
 			}
 			if fmt.Sprint(got) != c.want || cluster.Stats.NoHealthyHostErrors.Load() != none {
-				t.Errorf("%+v: %v", c, got)
+				t.Errorf("%+v: picks by priority = %v, want %v and %v counted errors", c, got, c.want, none)
 			}
 		}
 	}
@@ -279,7 +279,7 @@ func TestComputeLoadWeights(t *testing.T) {
 			}
 		}
 		if got := fmt.Sprint(computeLoadWeights(hosts, c.now, cfg)); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("computeLoadWeights(%+v) = %s, want %v", c, got, c.want)
 		}
 	}
 }

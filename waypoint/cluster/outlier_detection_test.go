@@ -145,7 +145,7 @@ func TestOutlierOutcomeForStatus(t *testing.T) {
 		501: OutcomeServerError,
 		502: OutcomeGatewayError, 503: OutcomeGatewayError, 504: OutcomeGatewayError, 599: OutcomeServerError} {
 		if got := OutcomeForStatus(status); got != want {
-			t.Errorf("%d: %d", status, got)
+			t.Errorf("OutcomeForStatus(%d) = %d, want %v", status, got, want)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestParseTextLoadReport(t *testing.T) {
 		r := &orcav3.OrcaLoadReport{}
 		err := parseTextLoadReport(r, c.text)
 		if (err != nil) != (c.want == "") {
-			t.Errorf("%q: %v", c.text, err)
+			t.Errorf("parseTextLoadReport(%q) = %v, want an error = %v", c.text, err, c.want == "")
 		}
 		if field, value, ok := strings.Cut(c.want, "="); ok &&
 			fmt.Sprint(findLargestORCAMetric(r, []string{"none", field})) != value {
@@ -105,7 +105,7 @@ func TestDNSLookupFamily(t *testing.T) {
 	}
 	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",
 		time.Second); err == nil || addrs != nil {
-		t.Errorf("%v %v", addrs, err)
+		t.Errorf(`lookupAddrs("none") = %v, %v, want only an error`, addrs, err)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestDNSRefreshDelay(t *testing.T) {
 		for range 100 {
 			p := r.refreshDelay(c.ttl)
 			if seen[p] = true; p < c.least || p > c.most {
-				t.Errorf("%+v: %v", c.dns, p)
+				t.Errorf("%+v: refreshDelay() = %v, want between %v and %v", c.dns, p, c.least, c.most)
 			}
 		}
 		if (len(seen) > 1) != (c.dns.Jitter > 0) {
@@ -146,7 +146,7 @@ func TestSplitAuthority(t *testing.T) {
 		"[::1]:80": {"::1", "80"}, "[::1]": {"::1", ""}, "::1": {"::1", ""}, "[::1": {"[::1", ""},
 	} {
 		if host, port := splitAuthority(authority); host != want[0] || port != want[1] {
-			t.Errorf("%s: %q %q", authority, host, port)
+			t.Errorf("splitAuthority(%q) = %q, %q, want %q", authority, host, port, want)
 		}
 	}
 }

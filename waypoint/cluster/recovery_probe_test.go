@@ -479,7 +479,7 @@ func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 			got += map[bool]string{true: "a", false: "."}[h.IsExcludedFromLoadBalancing()]
 		}
 		if got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: excluded hosts = %s, want %v", c, got, c.want)
 		}
 	}
 }
@@ -503,7 +503,7 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 			_, log := w.collectNewDialsAndLogs()
 			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
 				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
-				t.Errorf("%+v: %s", c, log)
+				t.Errorf("%+v: log = %s, want %v lines and further_lines_left_out=%q", c, log, c.lines, c.left)
 			}
 			time.Sleep(time.Minute)
 		}

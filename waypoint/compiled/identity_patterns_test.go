@@ -19,7 +19,8 @@ func TestIdentityPatternsMatch(t *testing.T) {
 	} {
 		if got := [3]bool{c.ids.Matches(gateway), c.ids.Matches(web),
 			c.ids.Matches("")}; got != [3]bool{c.gateway, c.web, c.anonymous} {
-			t.Errorf("%q: %v", c.ids, got)
+			t.Errorf("%q matches gateway, web and anonymous = %v, want [%v %v %v]",
+				c.ids, got, c.gateway, c.web, c.anonymous)
 		}
 	}
 }

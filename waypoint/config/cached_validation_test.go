@@ -128,7 +128,7 @@ func BenchmarkCheck(b *testing.B) {
 		} {
 			for name, r := range set {
 				if ps := c.validateResourceAndChains(typeURL, name, r.Serialized); len(ps) > 0 {
-					b.Fatal(name, ps)
+					b.Fatalf("validating %v: problems = %v, want none", name, ps)
 				}
 			}
 		}

@@ -51,7 +51,7 @@ func runFixture(t *testing.T, file string) {
 			body = ""
 		case "resources":
 			if err := addYAMLResources(&res, body); err != nil {
-				t.Fatalf("%s: %v", file, err)
+				t.Fatalf("parsing %s: %v", file, err)
 			}
 		case "program":
 			body = program

@@ -44,6 +44,6 @@ func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	a := testutil.Any(&udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: value})
 	e, err := decodeAny(a)
 	if err != nil || e.TypeName != name || !proto.Equal(e.Message, value) {
-		t.Errorf("%+v, %v", e, err)
+		t.Errorf("decodeAny() = %+v, %v, want type %v with the struct %v", e, err, name, value)
 	}
 }

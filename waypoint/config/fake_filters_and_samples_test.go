@@ -129,7 +129,7 @@ func loadSampleResources(t testing.TB) Resources {
 		}
 		for _, r := range doc.Resources {
 			if err := addJSONResource(&res, r); err != nil {
-				t.Fatalf("%s: %v", f, err)
+				t.Fatalf("parsing %s: %v", f, err)
 			}
 		}
 	}

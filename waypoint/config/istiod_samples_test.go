@@ -13,7 +13,8 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 	}
 	for _, e := range rep.UnsupportedFields {
 		if e.Class > xdsfields.IgnoredWithoutEffect {
-			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.ExampleValue, e.Reason)
+			t.Errorf("field %s (%s = %s) has class %v, want it supported or without effect: %s",
+				e.Path, e.Resource, e.ExampleValue, e.Class, e.Reason)
 		}
 	}
 	for _, n := range rep.Notes {

@@ -51,10 +51,10 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
 		c.clusters[helloworldClusterName].settingsWithoutEndpoints.discoveryType !=
 			clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
-		t.Errorf("%+v", x)
+		t.Errorf("cluster = %+v, want the last good EDS settings with the one new endpoint", x)
 	}
 	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloworldClusterName {
-		t.Errorf("%+v", b)
+		t.Errorf("unapplied resource = %+v, want cluster %v", b, helloworldClusterName)
 	}
 	delete(res.Clusters, helloworldClusterName)
 	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.UnappliedResources) > 0 {
@@ -89,7 +89,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	checkProblemReportIsComplete(t, c)
 	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
 		p.Clusters[helloworldClusterName].ConfigErr != nil {
-		t.Errorf("%+v", b)
+		t.Errorf("unapplied resource = %+v, want a reason that names missing.pem, and the cluster still in use", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
 		t.Error("nobody asks for the secret")
@@ -133,7 +133,8 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
 			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
 		}) {
-			t.Errorf("%s: %+v", name, report.UnappliedResources)
+			t.Errorf(`unapplied resources = %+v, want %s reported to istiod for "typo" and failing closed`,
+				report.UnappliedResources, name)
 		}
 	}
 }

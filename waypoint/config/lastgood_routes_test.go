@@ -62,7 +62,7 @@ func (p *pushSimulator) compile() (map[string]*compiled.Chain, *UnsupportedConfi
 	for name, r := range p.resources.Listeners {
 		accepted, problems := p.validator.ValidateUpdate(TypeListener, name, r, Resource{})
 		if len(problems) > 0 {
-			p.t.Fatal(problems)
+			p.t.Fatalf("ValidateUpdate() problems = %v, want none", problems)
 		}
 		p.resources.Listeners[name] = accepted
 	}
@@ -294,7 +294,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				want.compile()
 				if got, want := dumpConfig(p.compiler.latestConfig),
 					dumpConfig(want.compiler.latestConfig); got != want {
-					t.Error(firstDifference(want, got))
+					t.Errorf("the config differs from a freshly compiled one: %v", firstDifference(want, got))
 				}
 				held := chains[helloworldClusterName]
 				p.editHTTPConnManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",

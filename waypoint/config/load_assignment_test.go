@@ -96,7 +96,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		push.change(cla)
 		r, problems := check.ValidateUpdate(TypeEndpoint, helloworldClusterName, marshalResource(t, cla), Resource{})
 		if len(problems) > 0 {
-			t.Fatal(push.name, problems)
+			t.Fatalf("%v: ValidateUpdate() problems = %v, want none", push.name, problems)
 		}
 		res.Endpoints[helloworldClusterName] = r
 		now, report := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}}),
@@ -171,7 +171,7 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 			marshalResource(t, cla).Serialized)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
-			t.Errorf("%v", problems)
+			t.Errorf("problems = %v, want one in endpoints[1].lb_endpoints[4].endpoint.address", problems)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 				r, problems := check.ValidateUpdate(TypeEndpoint, helloworldClusterName, versions[i%2],
 					res.Endpoints[helloworldClusterName])
 				if len(problems) > 0 {
-					b.Fatal(problems)
+					b.Fatalf("ValidateUpdate() problems = %v, want none", problems)
 				}
 				res.Endpoints[helloworldClusterName] = r
 				c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}})

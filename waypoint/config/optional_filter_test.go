@@ -67,13 +67,13 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, name)},
 		})
 		if err == nil || !strings.Contains(err.Error(), name+" is not supported") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`compiling %s: error = %v, want "is not supported"`, name, err)
 		}
 	}
 	inert := "envoy.extensions.filters.http.dynamic_forward_proxy.v3.FilterConfig"
 	if err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{Name: "f",
 		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, inert)}}); err != nil {
-		t.Errorf("%s: %v", inert, err)
+		t.Errorf("compiling %s: %v", inert, err)
 	}
 }
 

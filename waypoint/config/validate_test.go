@@ -16,7 +16,7 @@ func TestIstiodSampleResourcesAreValid(t *testing.T) {
 		for name, r := range res.ByType(typeURL, false) {
 			if problems := NewResourceValidator().validateResourceAndChains(typeURL, name,
 				r.Serialized); len(problems) > 0 {
-				t.Errorf("%s: %v", name, problems)
+				t.Errorf("validating %s: problems = %v, want none", name, problems)
 			}
 		}
 	}
@@ -84,11 +84,11 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 	} {
 		j, err := yaml.YAMLToJSON([]byte(tc.in))
 		if err != nil {
-			t.Fatalf("%s: %v", tc.in, err)
+			t.Fatalf("YAMLToJSON(%q) failed: %v", tc.in, err)
 		}
 		var a anypb.Any
 		if err := protojson.Unmarshal(j, &a); err != nil {
-			t.Fatalf("%s: %v", tc.in, err)
+			t.Fatalf("parsing %s: %v", tc.in, err)
 		}
 		var got []string
 		for _, p := range NewResourceValidator().validateResourceAndChains(a.GetTypeUrl(), "res", a.GetValue()) {
@@ -111,7 +111,7 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 		if got := formatErrors(NewResourceValidator().validateResourceAndChains(typeURL, "other",
 			raw)); !strings.Contains(got,
 			`the name inside the resource, "`+name+`", differs`) {
-			t.Errorf("%s: %s", name, got)
+			t.Errorf("validating %s under another name = %s, want an error that the names differ", name, got)
 		}
 	}
 	if len(NewResourceValidator().validateResourceAndChains(TypeListener, "encap",

@@ -54,12 +54,12 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 		}
 		dirs, err := l.findPackagesImplementingField(where)
 		if err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("finding the packages that implement %s: %v", path, err)
 			continue
 		}
 		names, err := fieldAccessorNames(path)
 		if err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("fieldAccessorNames(%q) failed: %v", path, err)
 			continue
 		}
 		if !slices.ContainsFunc(dirs, func(d string) bool {

@@ -23,7 +23,7 @@ func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDes
 	t.Helper()
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(message))
 	if err != nil {
-		t.Errorf("[%s]: %v", message, err)
+		t.Errorf("FindDescriptorByName(%q) failed: %v", message, err)
 		return nil
 	}
 	return d.(protoreflect.MessageDescriptor)

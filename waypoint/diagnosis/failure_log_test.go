@@ -40,7 +40,7 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 	})
 	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 ||
 		all[0].FailureGroupID == all[1].FailureGroupID {
-		t.Errorf("%s%+v", lines, all)
+		t.Errorf("log = %s, groups = %+v, want two lines and two distinct groups with three failures", lines, all)
 	}
 }
 
@@ -62,6 +62,6 @@ func TestClientInputIsSanitized(t *testing.T) {
 		t.Errorf("%d bytes: %q", len(line), line)
 	}
 	if !strings.Contains(line, "no valid key: keys[0]; keys[1] ") {
-		t.Error(line)
+		t.Errorf(`log line = %q, want it to contain "no valid key: keys[0]; keys[1] "`, line)
 	}
 }

@@ -56,7 +56,7 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 			Request: &message.Head{Method: "GET", Path: path},
 		}
 		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
-			t.Errorf("%s: %s: %s", path, f.Cause, f.Reason())
+			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", path, f.Cause, f.Reason(), want)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
 		c := FailedRequestInfo{Cause: failures.NoDestination, TelemetryRecord: r, LocalReplyStatus: 500, Route: to}
 		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
-			t.Errorf("%s: %s: %s", cluster, f.Cause, f.Reason())
+			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", cluster, f.Cause, f.Reason(), want)
 		}
 	}
 }

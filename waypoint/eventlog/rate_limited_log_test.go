@@ -62,7 +62,7 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		recordEvent(l, a, "first")
 		synctest.Wait()
 		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
-			t.Fatalf("%q", b.lines)
+			t.Fatalf("log = %q, want only the first event, without a count", b.lines)
 		}
 		for i := range 1000 {
 			recordEvent(l, a, fmt.Sprint("then", i))
@@ -70,11 +70,11 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		time.Sleep(repeatedEventLogInterval + time.Second)
 		synctest.Wait()
 		if len(b.lines) != 2 || !strings.Contains(b.lines[1], "msg=then0 times=1000") {
-			t.Fatalf("%q", b.lines)
+			t.Fatalf(`log = %q, want a second line with "msg=then0 times=1000"`, b.lines)
 		}
 		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 ||
 			all[0].LatestSampleEvent != testEvent("then0") {
-			t.Errorf("%+v", all)
+			t.Errorf("Summaries() = %+v, want one with 1001 events and the sample then0", all)
 		}
 	})
 }

@@ -103,7 +103,7 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	}
 	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
 		!e.body.detached.hasSourceReachedEOF() {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf(`ReadAll() = %q, %v, want "hello signed" and the source at EOF`, got, err)
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("in the end %d bytes are there, all: %t", n, all)

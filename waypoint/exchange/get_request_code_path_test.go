@@ -21,7 +21,7 @@ func TestPlainGet(t *testing.T) {
 		w.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+
 			`","num_retries":2}}`, "")
 		if got := w.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
-			t.Error(got)
+			t.Errorf("GET / = %q, want 200", got)
 		}
 	})
 }
@@ -36,7 +36,7 @@ func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 		profile := filepath.Join(t.TempDir(), "profile")
 		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile,
 			".").CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("go test failed: %v\n%s", err, out)
 		}
 		text, err := os.ReadFile(profile)
 		if err != nil {

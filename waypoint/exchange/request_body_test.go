@@ -90,7 +90,7 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
 				if _, all, err := e.ReadBody(1 << 20); !all || err != nil {
-					t.Fatal(all, err)
+					t.Fatalf("ReadBody(1 MiB): complete, error = %v, %v, want true, nil", all, err)
 				}
 			}
 			got, pumped := sendBody(t, e)
@@ -112,7 +112,7 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 func TestReadAheadBytesAreSentFirst(t *testing.T) {
 	e := newExchangeWithBody("a" + strings.Repeat("x", smallRequestBodyMaxBytes+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
-		t.Fatal(all, err)
+		t.Fatalf("ReadBody(1): complete, error = %v, %v, want false, nil", all, err)
 	}
 	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)a(flush)x*65537") {
 		t.Errorf("the endpoint gets %s", got)

@@ -33,18 +33,18 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 			"upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
 		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 			"remote connection failure" {
-		t.Errorf("%+v", r)
+		t.Errorf("localReplyForUpstreamReset() = %+v, want Envoy's 503 UF reply for a retried connection failure", r)
 	}
 	if got := endReasonConnTerminated.formatMidResponseResetDetails(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
-		t.Error(got)
+		t.Errorf("reset details = %q, want upstream_reset_after_response_started with connection_termination", got)
 	}
 	if got := endReasonStreamIdleTimeout.formatMidResponseResetDetails(); got != "stream_idle_timeout" {
-		t.Error(got)
+		t.Errorf("reset details = %q, want stream_idle_timeout", got)
 	}
 	if got := endReasonConnPoolOverflow.localReply().Body; got !=
 		"upstream connect error or disconnect/reset before headers. reset reason: overflow" {
-		t.Error(got)
+		t.Errorf("reply body = %q, want Envoy's text for the reset reason overflow", got)
 	}
 }
 

@@ -22,7 +22,7 @@ func FuzzGRPCTimeout(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		got, ok := parseGRPCTimeout(s)
 		if ok != form.MatchString(s) {
-			t.Fatalf("%q: %v %v", s, got, ok)
+			t.Fatalf("parseGRPCTimeout(%q) = %v, %v, want ok = %v", s, got, ok, !ok)
 		}
 		if !ok {
 			return

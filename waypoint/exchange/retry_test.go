@@ -30,7 +30,8 @@ func TestRetryOnMatchesResets(t *testing.T) {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
 		for _, k := range allEndReasons {
 			if got := s.retryOn&k.retryOnConditions != 0; got != slices.Contains(want, k) {
-				t.Errorf("%q: %s %s: %v", on, k.responseCodeDetails, k.replyBody, got)
+				t.Errorf("retry_on %q: retries %s (%s) = %v, want %v",
+					on, k.responseCodeDetails, k.replyBody, got, !got)
 			}
 		}
 	}
@@ -59,7 +60,7 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 		e := &exchange{}
 		e.env, e.body.none, e.req.Method = &HTTPProxy{}, true, c.method
 		if got := e.waitForRetry(&c.f); got != c.want {
-			t.Errorf("%s %s: %v", c.method, c.name, got)
+			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}
 		if e.waitForRetry(&c.f) {
 			t.Errorf("%s %s: twice", c.method, c.name)
@@ -110,7 +111,8 @@ func TestRetryOnMatchesResponses(t *testing.T) {
 			retryOn: route.ParseRetryOn(c.on), policy: &route.RetryPolicy{Statuses: c.statuses}, maxRetries: 2,
 		}
 		if got := s.retryOn != 0 && s.isRetriableResponse(c.h); got != c.want {
-			t.Errorf("%q %v: %d %v: %v", c.on, c.statuses, c.h.Status, c.h.Fields.All(), got)
+			t.Errorf("retry_on %q %v: isRetriableResponse(%d %v) = %v, want %v",
+				c.on, c.statuses, c.h.Status, c.h.Fields.All(), got, c.want)
 		}
 	}
 }
@@ -180,7 +182,7 @@ func TestEffectiveTimeouts(t *testing.T) {
 		"5u": 5 * time.Microsecond, "6n": 6,
 	} {
 		if got, ok := parseGRPCTimeout(in); !ok || got != want {
-			t.Errorf("%s: %v %v", in, got, ok)
+			t.Errorf("parseGRPCTimeout(%q) = %v, %v, want %v, true", in, got, ok, want)
 		}
 	}
 	if got, ok := parseGRPCTimeout("99999999H"); !ok || got <= 0 {
@@ -289,7 +291,7 @@ func TestRetryCountFromHeaders(t *testing.T) {
 	} {
 		s := &retryState{}
 		if s.loadPolicy(c.policy, new(parseHeaderFields(strings.Fields(c.headers)))); s.maxRetries != c.want {
-			t.Errorf("%+v: %d", c, s.maxRetries)
+			t.Errorf("%+v: maxRetries = %d, want %v", c, s.maxRetries, c.want)
 		}
 	}
 }
@@ -323,7 +325,7 @@ func TestClassifySendError(t *testing.T) {
 			got = f.replyBody + map[bool]string{true: ", unsent"}[f.requestNotSent]
 		}
 		if got != c.want {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("classifySendError(%+v) = %q, want %q", c, got, c.want)
 		}
 	}
 }

@@ -127,11 +127,12 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 				e = (*exchange)(r.Metadata.(*accessLogMetadata))
 				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked ||
 					r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
-					t.Errorf("%s: %+v", c.request, r)
+					t.Errorf("%s: record = %+v, want trace a, span b, request ID %v and sampled = %v",
+						c.request, r, marked, c.span != "")
 				}
 			})}
 			if got := w.sendRequests([]string{"GET / " + c.request}); !strings.Contains(got, c.want) {
-				t.Errorf("%s: %s", c.request, got)
+				t.Errorf("GET with %s = %s, want it to contain %q", c.request, got, c.want)
 			}
 			if got := callout.Fields.Value(header.XB3TraceID); got != "000000000000000a" {
 				t.Errorf("a filter's question is in trace %q", got)
@@ -154,11 +155,11 @@ func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	j, c := (*telemetryHeaderView)(h), (*traceCarrier)(h)
 	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(HeaderGetter("b3")(j)),
 		value(HeaderGetter("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
-		t.Error(got)
+		t.Errorf("header values = %v, want [1,2 1 1 1 1 3,4]", got)
 	}
 	c.Del(tracing.B3)
 	if c.Set(tracing.Tracestate, "5"); formatHeaderFields(&h.Fields) != " tracestate:5" {
-		t.Error(formatHeaderFields(&h.Fields))
+		t.Errorf("headers after Set() = %q, want only tracestate:5", formatHeaderFields(&h.Fields))
 	}
 	for _, name := range []string{"host", "connection", "upgrade", "x-mine"} {
 		if HeaderGetter(name) != nil {

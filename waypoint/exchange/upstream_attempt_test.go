@@ -61,7 +61,7 @@ func TestUnsendableRequestIsReset(t *testing.T) {
 	a.lease.Stream = up
 	if f := a.classifySendError(errors.New("no such head")); f == nil || f.requestEndReason != endReasonUnsendableRequest ||
 		up.String() != "(reset)" {
-		t.Errorf("%s, %+v", up.String(), f)
+		t.Errorf("upstream, failure = %s, %+v, want a reset and endReasonUnsendableRequest", up.String(), f)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	a.lease.Stream, a.lease.Host = up, host
 	a.onDownstreamReset(&message.ResetError{})
 	if _, f := a.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
-		t.Errorf("%s, %+v", up.String(), f)
+		t.Errorf("upstream, failure = %s, %+v, want a reset and EOF from the picked host", up.String(), f)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestClassifyStreamError(t *testing.T) {
 			a.onDownstreamReset(&message.ResetError{})
 		}
 		if f := a.classifyStreamError(c.err); f.requestEndReason != c.want || f.reusedConnWasClosed != c.stale {
-			t.Errorf("%+v: %+v", c, f)
+			t.Errorf("classifyStreamError(%+v) = %+v, want reason %v and stale = %v", c, f, c.want, c.stale)
 		}
 	}
 }

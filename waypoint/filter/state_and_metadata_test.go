@@ -74,7 +74,7 @@ func TestFilterStatePrefersRequestValue(t *testing.T) {
 	x := Exchange{Conn: &Conn{}}
 	x.Conn.FilterState.Set("k", "connection", NotSharedWithUpstream)
 	if v, _ := x.FilterState("k"); v != "connection" {
-		t.Errorf("%q", v)
+		t.Errorf(`FilterState("k") = %q, want "connection"`, v)
 	}
 	x.State.Set("k", "", NotSharedWithUpstream)
 	if v, ok := x.FilterState("k"); v != "" || !ok {
@@ -89,7 +89,7 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 		Fields: map[string]*structpb.Value{"deep": structpb.NewNumberValue(1)}})}})
 	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 ||
 		m.Get("a", "k", "no") != nil {
-		t.Errorf("%v", m.NamespaceAsStruct("a"))
+		t.Errorf(`metadata = %v, want k = "v" and s.deep = 1`, m.NamespaceAsStruct("a"))
 	}
 	if m.Get("a").GetStructValue() != m.NamespaceAsStruct("a") || m.NamespaceAsStruct("b") != nil {
 		t.Error("an empty path asks for the whole struct")
@@ -115,7 +115,7 @@ func TestMetadataStructReflectsUpdates(t *testing.T) {
 	m.SetString("a", "k", "3")
 	m.SetString("a", "other", "4")
 	if got := m.NamespaceAsStruct("a").AsMap(); !maps.Equal(got, map[string]any{"k": "3", "other": "4"}) {
-		t.Errorf("%v", got)
+		t.Errorf(`NamespaceAsStruct("a") = %v, want k = 3 and other = 4`, got)
 	}
 	if got := before.AsMap(); !maps.Equal(got, map[string]any{"k": "1"}) {
 		t.Errorf("a struct that was handed out has changed: %v", got)
@@ -126,7 +126,7 @@ func TestMetadataStructReflectsUpdates(t *testing.T) {
 		return true
 	})
 	if !slices.Equal(names, []string{"a", "b"}) {
-		t.Errorf("%v", names)
+		t.Errorf("namespaces = %v, want [a b]", names)
 	}
 }
 
@@ -138,12 +138,12 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 	x.SetFilterPrivateData(b, 2)
 	x.SetFilterPrivateData(a, 3)
 	if x.FilterPrivateData(a) != 3 || x.FilterPrivateData(b) != 2 {
-		t.Errorf("%v, %v", x.FilterPrivateData(a), x.FilterPrivateData(b))
+		t.Errorf("private data of a and b = %v, %v, want 3, 2", x.FilterPrivateData(a), x.FilterPrivateData(b))
 	}
 	x.SetFilterPrivateData(a, nil)
 	x.SetFilterPrivateData(a, nil)
 	if x.FilterPrivateData(a) != nil || x.FilterPrivateData(b) != 2 {
-		t.Errorf("%v, %v", x.FilterPrivateData(a), x.FilterPrivateData(b))
+		t.Errorf("private data of a and b = %v, %v, want nil, 2", x.FilterPrivateData(a), x.FilterPrivateData(b))
 	}
 	x.SetFilterPrivateData(b, nil)
 	if len(x.privateDataByFilter) != 0 {

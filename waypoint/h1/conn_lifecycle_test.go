@@ -85,7 +85,7 @@ func TestHalfClosedClientGetsResponse(t *testing.T) {
 	_ = peer.CloseWrite()
 	out, err := io.ReadAll(peer)
 	if err != nil || !strings.HasPrefix(string(out), "HTTP/1.1 200 OK\r\n") {
-		t.Errorf("%q, %v", out, err)
+		t.Errorf("response = %q, %v, want 200 OK", out, err)
 	}
 	if err = waitForServer(t, ended); err != io.EOF {
 		t.Error(err)
@@ -120,7 +120,7 @@ func TestAlreadyReadBytesAreParsedFirst(t *testing.T) {
 		})
 	_, _ = io.WriteString(peer, "TP/1.1\r\nHost: a\r\n\r\n")
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); resp.Header.Get("path") != "/sniffed" {
-		t.Error(resp)
+		t.Errorf("response = %v, want the header path: /sniffed", resp)
 	}
 	_ = peer.Close()
 	_ = waitForServer(t, ended)
@@ -151,7 +151,7 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 			}()
 			r := bufio.NewReader(peer)
 			if resp := readResponseFrom(t, r, "POST"); resp.StatusCode != http.StatusOK {
-				t.Error(resp.Status)
+				t.Errorf("POST status = %v, want 200", resp.Status)
 			}
 			if !c.keep {
 				if err := waitForServer(t, ended); err != nil {
@@ -162,7 +162,7 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 			<-sent
 			_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			if resp := readResponseFrom(t, r, "GET"); resp.StatusCode != http.StatusOK {
-				t.Error(resp.Status)
+				t.Errorf("GET status = %v, want 200", resp.Status)
 			}
 			_ = peer.Close()
 			_ = waitForServer(t, ended)
@@ -251,7 +251,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	up := NewClientConn(backendSide, Options{})
 	ended := startServer(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) {
 		if h.Upgrade != "websocket" || end {
-			t.Error(h, end)
+			t.Errorf("request headers, end = %v, %v, want a websocket upgrade with the stream open", h, end)
 		}
 		if v, _ := h.Get("upgrade"); v != h.Upgrade {
 			t.Errorf("upgrade: %q", v)
@@ -265,7 +265,8 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 		}
 		response := &message.Head{}
 		if end, err := u.ReadHead(response); err != nil || end || response.Upgrade != "websocket" {
-			t.Error(err, end, response)
+			t.Errorf("ReadHead() = %v, %v with headers %v, want a websocket upgrade with the stream open",
+				end, err, response)
 		}
 		if err := s.WriteHead(response, false); err != nil {
 			t.Error(err)
@@ -285,7 +286,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	br := bufio.NewReader(backend)
 	req, err := http.ReadRequest(br)
 	if err != nil || req.Header.Get("Upgrade") != "websocket" {
-		t.Fatal(req, err)
+		t.Fatalf("ReadRequest() = %v, %v, want a websocket upgrade", req, err)
 	}
 	if br.Buffered() > 0 {
 		t.Error("early bytes reached a backend that had not agreed")
@@ -301,7 +302,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	cr := bufio.NewReader(client)
 	resp, err := http.ReadResponse(cr, nil)
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" {
-		t.Fatal(resp, err)
+		t.Fatalf("ReadResponse() = %v, %v, want 101 with a websocket upgrade", resp, err)
 	}
 	_ = resp.Body.Close() // a 101 response has no body
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
@@ -328,7 +329,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	calls := 0
 	s.OnReset(func(e *message.ResetError) {
 		if calls++; e != resetErr {
-			t.Error(e)
+			t.Errorf("OnReset() reported %v, want %v", e, resetErr)
 		}
 	})
 	local.simulateReset(resetErr)
@@ -380,7 +381,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 			t.Error("usable before the body was read")
 		}
 		if b, err := io.ReadAll(withBufferedLenAssertions(s)); string(b) != "ok" || err != nil {
-			t.Fatal(b, err)
+			t.Fatalf(`ReadAll() = %q, %v, want "ok", nil`, b, err)
 		}
 	}
 	for name, spoil := range map[string]func(*net.TCPConn){
@@ -430,7 +431,7 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 	_, _ = io.WriteString(peer, "HTTP/1.1 413 Too Much\r\nContent-Length: 0\r\n\r\n")
 	h := &message.Head{}
 	if end, err := s.ReadHead(h); err != nil || !end || h.Status != 413 {
-		t.Error(h, end, err)
+		t.Errorf("ReadHead() = %v, %v with headers %v, want 413 without a body", end, err, h)
 	}
 	if c.Reusable() {
 		t.Error("usable in the middle of a request")

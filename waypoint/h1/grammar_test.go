@@ -16,7 +16,7 @@ func TestValidAuthority(t *testing.T) {
 	} {
 		for a := range strings.FieldsSeq(list) {
 			if ValidAuthority(a) != want {
-				t.Errorf("%s: %v", a, !want)
+				t.Errorf("ValidAuthority(%q) = %v, want %v", a, !want, want)
 			}
 		}
 	}
@@ -99,7 +99,7 @@ func TestParseStatusLine(t *testing.T) {
 		"HTTP/1.1 1:0\r\n":  0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 200, "\n": 0, "\r\n": 0,
 	} {
 		if got, _, err := parseStatusLine([]byte(line)); got != want || (err == nil) != (want != 0) {
-			t.Errorf("%q: %d, %v", line, got, err)
+			t.Errorf("parseStatusLine(%q) = %d, %v, want %v", line, got, err, want)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func TestResponseWireFormat(t *testing.T) {
 			}
 			for _, b := range c.body {
 				if n, err := s.Write([]byte(b)); err != nil || n != len(b) {
-					t.Fatal(n, err)
+					t.Fatalf("Write() = %v, %v, want %v, nil", n, err, len(b))
 				}
 			}
 			if !c.end {
@@ -265,7 +265,7 @@ func TestLargeWritesAreNotCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := s.Write([]byte(big)); n != len(big) || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Write() = %v, %v, want %v, nil", n, err, len(big))
 	}
 	if err := s.CloseWrite(nil); err != nil {
 		t.Fatal(err)
@@ -288,7 +288,8 @@ func TestInformationalResponses(t *testing.T) {
 	}
 	if got := string(wire.writtenOutput); got !=
 		"HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
-		t.Errorf("%q", got) // both were flushed immediately
+		t.Errorf("wrote %q, want 100 Continue and 103 Early Hints, each with a link header",
+			got) // both were flushed immediately
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)

@@ -161,7 +161,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 		}
 		resp, err := client.Do(req)
 		if err != nil {
-			t.Fatal(i, method, path, size, err)
+			t.Fatalf("request %v (%v %v, %v bytes) failed: %v", i, method, path, size, err)
 		}
 		got, err := io.ReadAll(resp.Body)
 		if err != nil {
@@ -205,7 +205,7 @@ func TestBodiesAreStreamed(t *testing.T) {
 		b := make([]byte, 1)
 		for !strings.HasSuffix(got.String(), want) {
 			if _, err := c.Read(b); err != nil {
-				t.Fatalf("%q, %v", got.String(), err)
+				t.Fatalf("read %q, then %v, want %q", got.String(), err, want)
 			}
 			got.Write(b)
 		}

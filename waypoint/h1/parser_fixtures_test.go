@@ -91,7 +91,7 @@ func fixtureInput(t testing.TB, body string) (in []byte, options string) {
 		l, part := strings.CutPrefix(l, ">")
 		s, err := strconv.Unquote(`"` + strings.ReplaceAll(strings.TrimPrefix(l, " "), `"`, `\"`) + `"`)
 		if err != nil {
-			t.Fatalf("%q: %v", l, err)
+			t.Fatalf("Unquote(%q) failed: %v", l, err)
 		}
 		if in = append(in, s...); !part {
 			in = append(in, "\r\n"...)

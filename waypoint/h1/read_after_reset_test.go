@@ -24,11 +24,11 @@ func TestNothingIsReadAfterAReset(t *testing.T) {
 	}
 	b := make([]byte, 2)
 	if n, err := s.Read(b); n != 2 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Read() = %v, %v, want 2, nil", n, err)
 	}
 	s.Reset(message.Cancel)
 	var reset *message.ResetError
 	if n, err := s.Read(b); n != 0 || !errors.As(err, &reset) || reset.ResetByPeer {
-		t.Errorf("%d %v", n, err)
+		t.Errorf("Read() after the reset = %d, %v, want 0 and a local reset", n, err)
 	}
 }

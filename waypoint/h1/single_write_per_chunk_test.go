@@ -53,7 +53,7 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	f.unfreedBufferCount = 1
 	if err := message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.fakeZeroCopyConn}); err != nil ||
 		f.unfreedBufferCount != 0 {
-		t.Fatal(err, f.unfreedBufferCount)
+		t.Fatalf("WriteBlock() = %v with %v buffers not freed, want nil and 0", err, f.unfreedBufferCount)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {
 		t.Fatal(err)

@@ -149,7 +149,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 			_, err = s.ReadHead(&message.Head{})
 		}
 		if err != nil {
-			t.Fatal(i, err)
+			t.Fatalf("WaitForNextRequest() for request %v failed: %v", i, err)
 		}
 		if i == 0 {
 			if r.available == size {

@@ -196,7 +196,7 @@ func BenchmarkRequests(b *testing.B) {
 						return
 					}
 					if n, err := io.ReadFull(s, response); n != responseSize || err != io.ErrUnexpectedEOF {
-						b.Error(n, err)
+						b.Errorf("ReadFull() = %v, %v, want %v, ErrUnexpectedEOF", n, err, responseSize)
 						return
 					}
 				}

@@ -267,7 +267,7 @@ func TestTunnelClose(t *testing.T) {
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 		if b, err := io.ReadAll(s); string(b) != "last words" || err != nil {
-			t.Errorf("%q, %v", b, err)
+			t.Errorf(`ReadAll() = %q, %v, want "last words", nil`, b, err)
 		}
 	})
 	t.Run("the peer does not end", func(t *testing.T) {
@@ -287,10 +287,10 @@ func TestTunnelClose(t *testing.T) {
 		_, _ = tun.Write([]byte("last words"))
 		_ = tun.Close()
 		if b := <-got; b != "last words" {
-			t.Errorf("%q", b)
+			t.Errorf(`peer received %q, want "last words"`, b)
 		}
 		if e := <-reset; e.Code != message.Cancel || !e.ResetByPeer {
-			t.Error(e)
+			t.Errorf("reset = %v, want CANCEL from the peer", e)
 		}
 	})
 }
@@ -450,7 +450,7 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 	select {
 	case got := <-called:
 		if got != e {
-			t.Error(got)
+			t.Errorf("OnReset() reported %v, want %v", got, e)
 		}
 	case <-time.After(5 * time.Second):
 		t.Error("not called")

@@ -159,7 +159,7 @@ func TestHeadersAndTrailersWithGoClient(t *testing.T) {
 	body, _ := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusCreated || string(body) != "hello" || resp.Trailer.Get("X-Sum") != "5" {
-		t.Errorf("%d %q %v", resp.StatusCode, body, resp.Trailer)
+		t.Errorf(`response = %d %q %v, want 201 "hello" with the trailer X-Sum: 5`, resp.StatusCode, body, resp.Trailer)
 	}
 	if got, want := resp.Header.Get("X-Saw"), "GET svc.example:80 /p?q=1 a=1; b=2 true"; got != want {
 		t.Errorf("saw %q, want %q", got, want)
@@ -198,11 +198,11 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 	final, end := readHead(t, s)
 	saw, _ := final.Get("x-saw")
 	if final.Status != 404 || end || saw != "POST waypoint /p a=1 body t" {
-		t.Errorf("%d %v %q", final.Status, end, saw)
+		t.Errorf(`status, end, x-saw = %d %v %q, want 404 false "POST waypoint /p a=1 body t"`, final.Status, end, saw)
 	}
 	body, err := io.ReadAll(s)
 	if string(body) != "gone" || err != nil || s.Trailer() == nil {
-		t.Fatalf("%q %v", body, err)
+		t.Fatalf(`ReadAll() = %q, %v, want "gone" followed by trailers`, body, err)
 	}
 	if v, _ := s.Trailer().Get("x-sum"); v != "4" {
 		t.Errorf("trailer %q", v)
@@ -223,14 +223,14 @@ func TestGoClientOpensTunnel(t *testing.T) {
 	got, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK || string(got) != "ping" || err != nil {
-		t.Errorf("%d %q %v", resp.StatusCode, got, err)
+		t.Errorf(`tunnel response = %d %q %v, want 200 "ping"`, resp.StatusCode, got, err)
 	}
 }
 
 func TestTunnelToGoServer(t *testing.T) {
 	addr := startGoServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != "CONNECT" || r.Host != "10.0.0.1:80" {
-			t.Errorf("%s %s", r.Method, r.Host)
+			t.Errorf("request = %s %s, want CONNECT 10.0.0.1:80", r.Method, r.Host)
 		}
 		w.WriteHeader(http.StatusOK)
 		w.(http.Flusher).Flush()
@@ -240,7 +240,7 @@ func TestTunnelToGoServer(t *testing.T) {
 	c := dialClient(t, addr, Options{})
 	s := openStream(t, c, &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"}, false)
 	if h, end := readHead(t, s); h.Status != 200 || end {
-		t.Fatal(h.Status, end)
+		t.Fatalf("status, end = %v, %v, want 200, false", h.Status, end)
 	}
 	tun := s.AsTunnelConn()
 	_, _ = tun.Write([]byte("half-close"))
@@ -249,7 +249,7 @@ func TestTunnelToGoServer(t *testing.T) {
 	}
 	got, err := io.ReadAll(tun)
 	if string(got) != "HALF-CLOSE" || err != nil {
-		t.Errorf("%q %v", got, err)
+		t.Errorf(`ReadAll() = %q, %v, want "HALF-CLOSE", nil`, got, err)
 	}
 	testutil.WaitFor(t, "stream forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
@@ -331,10 +331,10 @@ func TestDrainFinishesInFlightStreams(t *testing.T) {
 	}
 	close(release)
 	if h, _ := readHead(t, s); h.Status != 200 {
-		t.Error(h.Status)
+		t.Errorf("status = %v, want 200", h.Status)
 	}
 	if b, err := io.ReadAll(s); string(b) != "whole" || err != nil {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want "whole", nil`, b, err)
 	}
 	for _, conn := range []*Conn{c, server} {
 		select {
@@ -385,7 +385,7 @@ func TestConnectionLossResetsStreams(t *testing.T) {
 	s.OnReset(func(e *message.ResetError) { lost <- e })
 	_ = (<-kill).(*tls.Conn).NetConn().Close()
 	if e := <-lost; !e.ConnLost {
-		t.Error(e)
+		t.Errorf("reset = %v, want ConnLost", e)
 	}
 	if _, err := s.Write([]byte("x")); err == nil {
 		t.Error("Write after the connection was lost")

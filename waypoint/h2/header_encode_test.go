@@ -96,7 +96,7 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	o.headerEncoder.writeRequest(&h)
 	d := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
 		if f.Sensitive != (f.Name == "authorization") {
-			t.Errorf("%v", f)
+			t.Errorf("decoded field = %v, want only authorization marked as sensitive", f)
 		}
 	})
 	// This decoder has not seen the table entries, but the last header does not

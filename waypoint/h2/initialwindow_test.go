@@ -183,7 +183,7 @@ func TestSettingsAckPrecedesData(t *testing.T) {
 			sc.runPeerLine(append([]string{"SETTINGS"}, slices.Repeat([]string{fmt.Sprint("4=", window)}, 2000)...))
 			synctest.Wait()
 			if len(sc.output) != 2 || sc.output[0].text != "< ACK" {
-				t.Fatal(sc.output)
+				t.Fatalf("output = %v, want two lines, starting with the ACK", sc.output)
 			}
 		}
 	})

@@ -82,7 +82,7 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 		}
 	}, func(_, client *Conn) {
 		if h, end := readHead(t, openStream(t, client, getRequest("/"), true)); h.Status != 200 || !end {
-			t.Error(h.Status, end)
+			t.Errorf("status, end = %v, %v, want 200, true", h.Status, end)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 				}
 				b := make([]byte, 20)
 				if n, err := s.Read(b); err != nil || string(b[:n]) != "still there" {
-					t.Fatalf("%q %v", b[:n], err)
+					t.Fatalf(`Read() = %q, %v, want "still there", nil`, b[:n], err)
 				}
 				s.Reset(message.Cancel)
 				if err := errors.Join(waitDone(t, client), waitDone(t, server)); err != nil {

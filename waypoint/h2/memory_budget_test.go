@@ -32,7 +32,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		s := openStream(t, client, getRequest("/"), true)
 		readHead(t, s)
 		if n, _ := readChecksum(t, s); n != 16<<20 {
-			t.Error(n)
+			t.Errorf("read %v bytes, want 16 MiB", n)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 		if b != nil && (b.RecvWindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
@@ -90,7 +90,8 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	}
 	var e *message.ResetError
 	if !errors.As(err, &e) || !e.IsRefusedStream() || server.Stats().StreamsRefused != 1 {
-		t.Error(err, server.Stats().StreamsRefused)
+		t.Errorf("ReadHead() error = %v with %v streams refused, want REFUSED_STREAM and 1",
+			err, server.Stats().StreamsRefused)
 	}
 }
 

@@ -67,7 +67,7 @@ func TestOnlyTunnelDataStaysReadableAfterReset(t *testing.T) {
 		b, err := io.ReadAll(s)
 		var e *message.ResetError
 		if string(b) != want || !errors.As(err, &e) || e.Code != message.Cancel {
-			t.Errorf("%s: %q %v", request.Method, b, err)
+			t.Errorf("%s: ReadAll() = %q, %v, want %q and a reset with CANCEL", request.Method, b, err, want)
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 	}
 	all.Wait()
 	if server.Err() != nil || client.Err() != nil {
-		t.Fatal(server.Err(), client.Err())
+		t.Fatalf("server and client errors = %v, %v, want nil for both", server.Err(), client.Err())
 	}
 	left := func(c *Conn) int {
 		c.mu.Lock()

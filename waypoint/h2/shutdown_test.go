@@ -128,7 +128,7 @@ func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if h, _ := readHead(t, s); h.Status != 200 {
-		t.Error(h.Status)
+		t.Errorf("status = %v, want 200", h.Status)
 	}
 	if _, err := io.Copy(io.Discard, struct{ io.Reader }{s}); err != nil {
 		t.Error(err)

@@ -269,7 +269,7 @@ func TestRTTIncreaseDetection(t *testing.T) {
 			p.recentProbeRTTNanos[i].Store(int64(d))
 		}
 		if got := p.raiseRTTIfPingsAreSlower(c.known); got != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("raiseRTTIfPingsAreSlower(%+v) = %v, want %v", c, got, c.want)
 		}
 	}
 }

@@ -52,10 +52,11 @@ func TestFrameHeaderEncoding(t *testing.T) {
 		h, err := http2.ReadFrameHeader(bytes.NewReader(b))
 		if err != nil || int(h.Length) != length || h.Type != want.Type || h.Flags != want.Flags ||
 			h.StreamID != want.StreamID {
-			t.Errorf("% x: %v, %v", b, h, err)
+			t.Errorf("ReadFrameHeader(% x) = %v, %v, want %v with length %v", b, h, err, want, length)
 		}
 		if got := parseFrameHeader(b); got != (frameHeader{length, frameData, 5, want.StreamID}) {
-			t.Errorf("% x: %+v", b, got)
+			t.Errorf("parseFrameHeader(% x) = %+v, want DATA with length %v, flags 5 and stream %v",
+				b, got, length, want.StreamID)
 		}
 		putFrameLength(b, 0x0a0b0c)
 	}

@@ -69,7 +69,7 @@ func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 	c.writePos += copy(c.freeSpace(), text[20000:])
 	q.pushChunk(c)
 	if q.queuedBytes != len(text) {
-		t.Fatal(q.queuedBytes)
+		t.Fatalf("queuedBytes = %v, want %v", q.queuedBytes, len(text))
 	}
 	got := make([]byte, 5)
 	got = got[:q.pop(got)]
@@ -109,7 +109,7 @@ func TestVectoredWriteDoesNotOverflowBufferHeadroom(t *testing.T) {
 			got = append(got, len(p))
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%+v: %d", c, got)
+			t.Errorf("%+v: buffer lengths = %d, want %v", c, got, c.want)
 		}
 	}
 }
@@ -152,6 +152,6 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 // timeout, because crypto/tls can continue reading only after such an error.
 func TestErrWouldBlockIsTemporary(t *testing.T) {
 	if e := (wouldBlockError{}); !e.Timeout() || !e.Temporary() {
-		t.Error(e)
+		t.Errorf("Timeout(), Temporary() = %v, %v, want true, true", e.Timeout(), e.Temporary())
 	}
 }

@@ -131,7 +131,8 @@ func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
 			if info := PeerInfoOf(conn); err != nil || info == nil ||
 				*info != (PeerInfo{Baggage: "v", Identity: c.want}) {
-				t.Errorf("%v: %+v, %v", c.uris, info, err)
+				t.Errorf(`URI SANs %v: PeerInfoOf() = %+v, %v, want identity %q and baggage "v"`,
+					c.uris, info, err, c.want)
 			}
 		})
 	}

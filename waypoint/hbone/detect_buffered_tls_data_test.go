@@ -62,7 +62,7 @@ func TestTLSConnStillWorksAfterPollingForData(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadFull(conn, p); err != nil || string(p) != "answer" {
-			t.Fatalf("%q %v", p, err)
+			t.Fatalf(`ReadFull() = %q, %v, want "answer", nil`, p, err)
 		}
 	}
 	_ = server.Close()

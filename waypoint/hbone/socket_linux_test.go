@@ -24,10 +24,10 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	}
 	_, _ = peer.Write([]byte("ab")) // sent as one segment
 	if n, err := s.Read(p); n != 1 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Read() = %v, %v, want 1, nil", n, err)
 	}
 	if n, err := s.readNonBlocking(p); n != 1 || p[0] != 'b' || err != nil {
-		t.Errorf("%q, %v", p[:n], err)
+		t.Errorf(`readNonBlocking() = %q, %v, want "b", nil`, p[:n], err)
 	}
 	if n, err := s.readNonBlocking(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
 		t.Errorf("nothing has come: %d, %v", n, err)

@@ -57,12 +57,12 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		_, err := s.Read(b[:])
 		var n net.Error
 		if !errors.Is(err, os.ErrDeadlineExceeded) || !errors.As(err, &n) || !n.Timeout() {
-			t.Errorf("%v", err)
+			t.Errorf("Read() error = %v, want a timeout", err)
 		}
 		_ = s.SetReadDeadline(time.Time{})
 		_, _ = peer.Write([]byte("hello"))
 		if k, err := s.Read(b[:]); string(b[:k]) != "hello" || err != nil {
-			t.Errorf("%q, %v", b[:k], err)
+			t.Errorf(`Read() = %q, %v, want "hello", nil`, b[:k], err)
 		}
 	})
 	t.Run("a write that waits ends with Close", func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		s, _ := newSocketPair(t)
 		time.AfterFunc(20*time.Millisecond, func() { _ = s.Close() })
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("%v", err)
+			t.Errorf("Read() error = %v, want net.ErrClosed", err)
 		}
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("after Close: %v", err)
@@ -90,26 +90,26 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		s, peer := newSocketPair(t)
 		_ = peer.CloseWrite()
 		if _, err := s.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("%v", err)
+			t.Errorf("Read() error = %v, want EOF", err)
 		}
 		s, peer = newSocketPair(t)
 		_ = peer.SetLinger(0)
 		_ = peer.Close()
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("%v", err)
+			t.Errorf("Read() error = %v, want ECONNRESET", err)
 		}
 		var err error
 		for range 2 { // the first write may report the reset
 			_, err = s.Write([]byte("x"))
 		}
 		if !errors.Is(err, syscall.EPIPE) {
-			t.Errorf("%v", err)
+			t.Errorf("Write() error = %v, want EPIPE", err)
 		}
 	})
 	t.Run("a read of nothing returns", func(t *testing.T) {
 		s, _ := newSocketPair(t)
 		if n, err := s.Read(nil); n != 0 || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("Read(nil) = %d, %v, want 0, nil", n, err)
 		}
 	})
 	t.Run("no allocation", func(t *testing.T) {

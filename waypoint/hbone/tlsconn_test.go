@@ -184,7 +184,7 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 			}
 		}
 		if n, err := c.Write(make([]byte, step.size)); n != step.size || err != nil {
-			t.Fatal(i, n, err)
+			t.Fatalf("step %v: Write() = %v, %v, want %v, nil", i, n, err, step.size)
 		}
 		if b := <-got; len(b) != step.arrives || (c.buf != nil) != step.buffered || c.flushing.Load() {
 			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b),
@@ -207,7 +207,7 @@ func TestFlushErrorIsSticky(t *testing.T) {
 		_ = server.SetWriteDeadline(time.Unix(1, 0))
 		for range 2 {
 			if n, err := write(server); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("%s: %d, %v", name, n, err)
+				t.Errorf("%s: write after the deadline = %d, %v, want 0 and a timeout", name, n, err)
 			}
 			_ = server.SetWriteDeadline(time.Time{})
 		}
@@ -221,11 +221,11 @@ func TestWriteBuffers(t *testing.T) {
 	server, client := newTLSPair(t)
 	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil ||
 		!server.SupportsVectoredIO() {
-		t.Error(n, err)
+		t.Errorf("WriteBuffers() = %v, %v, want 8, nil, with vectored I/O supported", n, err)
 	}
 	_ = server.Close()
 	if b, err := io.ReadAll(client); string(b) != "one, two" || err != nil {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want "one, two", nil`, b, err)
 	}
 	if n, err := server.WriteBuffers([][]byte{{1}}); n != 0 || err == nil {
 		t.Errorf("after Close: %d, %v", n, err)

@@ -114,7 +114,7 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, err := io.ReadAll(conn); string(b) != "hello" || err != nil {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want "hello", nil`, b, err)
 	}
 	if _, err := openTunnel(t, c, "10.0.0.1:2", header.Field{Name: "baggage", Value: "k=v"}); err != nil {
 		t.Errorf("with a header: %v", err)
@@ -168,7 +168,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, err := io.ReadAll(up); string(b) != "secret" || err != nil {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want "secret", nil`, b, err)
 	}
 
 	silent, err := openTunnel(t, c, "10.0.0.1:1")
@@ -204,7 +204,7 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 	inside := hbone.FromNetConn(hbone.TLSClient(hbone.ToNetConn(tunnel), &tls.Config{InsecureSkipVerify: true}))
 	for name, c := range map[string]message.TransportConn{"the tunnel": tunnel, "TLS in it": inside} {
 		if info := hbone.PeerInfoOf(c); info == nil || info.Baggage != "service.name=cart" {
-			t.Errorf("%s: %+v", name, info)
+			t.Errorf("%s: PeerInfoOf() = %+v, want the baggage service.name=cart", name, info)
 		}
 	}
 	if raw, _ := net.Pipe(); hbone.PeerInfoOf(hbone.FromNetConn(hbone.TLSClient(raw, &tls.Config{}))) != nil {
@@ -292,7 +292,7 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 	}
 	_ = conn.CloseWrite()
 	if b, err := io.ReadAll(conn); string(b) != "still here" || err != nil {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`ReadAll() = %q, %v, want "still here", nil`, b, err)
 	}
 	select {
 	case <-c.Done():

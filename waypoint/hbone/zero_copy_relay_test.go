@@ -143,7 +143,7 @@ func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 			if err != nil || aborted {
 				s.Reset(message.Cancel)
 				if err != nil {
-					t.Error(i, n, err)
+					t.Errorf("stream %v: CopyN() = %v, %v, want %v, nil", i, n, err, size/2)
 				}
 				return
 			}
@@ -187,7 +187,7 @@ func TestNonBlockingReadLosesNoData(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)
 	if n, err := client.ReadNonBlocking(buf); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
-		t.Fatal(n, err)
+		t.Fatalf("ReadNonBlocking() = %v, %v, want 0, ErrWouldBlock", n, err)
 	}
 	if _, err := server.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
@@ -201,13 +201,13 @@ func TestNonBlockingReadLosesNoData(t *testing.T) {
 		got += n
 	}
 	if string(buf[:got]) != "hello" {
-		t.Fatalf("%q", buf[:got])
+		t.Fatalf(`read %q, want "hello"`, buf[:got])
 	}
 	if _, err := server.WriteBuffers([][]byte{[]byte("wor"), nil, []byte("ld")}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.ReadFull(client, buf[:5]); err != nil || string(buf[:5]) != "world" {
-		t.Fatalf("%q, %v", buf[:5], err)
+		t.Fatalf(`ReadFull() = %q, %v, want "world", nil`, buf[:5], err)
 	}
 	_ = server.Close()
 	for end := time.Now().Add(testutil.WaitLimit); ; {

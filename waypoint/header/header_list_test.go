@@ -74,7 +74,7 @@ func TestJoinedCombinesRepeatedHeaders(t *testing.T) {
 	f.Append("accept", "5")
 	for name, want := range map[string]string{"x-a": "1,4", "accept": "2,5", "x-b": "3", "x-c": "", "cookie": ""} {
 		if got, ok := f.GetCommaJoinedValues(name); got != want || ok != (want != "") {
-			t.Errorf("%s: %q, %v", name, got, ok)
+			t.Errorf("GetCommaJoinedValues(%q) = %q, %v, want %q", name, got, ok, want)
 		}
 	}
 }

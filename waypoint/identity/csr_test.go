@@ -441,25 +441,25 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	}
 	c := base(t)
 	if got := testutil.Must(NewSource(c)).String(); got != "CA istiod:15012 for "+waypointID {
-		t.Error(got)
+		t.Errorf("source = %q, want the CA istiod:15012 for %v", got, waypointID)
 	}
 	for _, f := range []string{certChainFile, keyFile, rootCertFile} {
 		writeFile(t, []byte("x"), c.RootDir, credentialDir, f)
 	}
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, credentialDir) {
-		t.Error(got)
+		t.Errorf("source = %q, want the files in %v", got, credentialDir)
 	}
 	c = base(t)
 	c.FileMountedCerts = true // with no files mounted yet
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, fileMountedDir) {
-		t.Error(got)
+		t.Errorf("source = %q, want the files in %v", got, fileMountedDir)
 	}
 
 	c = base(t)
 	c.SDSSocket = "spire.sock" // the socket may appear later
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") ||
 		!strings.HasSuffix(got, "/spire.sock") {
-		t.Error(got)
+		t.Errorf("source = %q, want the SDS server at spire.sock", got)
 	}
 	c.SDSSocket = "../x"
 	_, err := NewSource(c)
@@ -477,7 +477,7 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	}
 	ln := testutil.Must(net.Listen("unix", filepath.Join(dir, sdsSocketDir, "socket")))
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at ") {
-		t.Error(got)
+		t.Errorf("source = %q, want an SDS server", got)
 	}
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = ln.Close()

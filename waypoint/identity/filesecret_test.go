@@ -174,7 +174,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 			for name, data := range files {
 				got, err := os.ReadFile(filepath.Join(root, c.output, name))
 				if (err == nil) != c.written || c.written && string(got) != string(data) {
-					t.Errorf("%s: %q, %v", name, got, err)
+					t.Errorf("ReadFile(%q) = %q, %v, want a copy written = %v", name, got, err, c.written)
 				}
 			}
 		})

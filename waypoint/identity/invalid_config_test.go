@@ -156,7 +156,7 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 			Version: tls.VersionTLS13, SignatureSchemes: schemes,
 		})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
-			t.Errorf("%v: %v", schemes, err)
+			t.Errorf("GetClientCertificate(%v) error = %v, want the certificate for a.example", schemes, err)
 		}
 	}
 }
@@ -176,7 +176,8 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 		{PerConnectionTLSOptions{HostName: "host.example", SNI: "client.example"}, "client.example"},
 	} {
 		if cfg := c.Config(o.PerConnectionTLSOptions); cfg.ServerName != o.name || strings.Join(cfg.NextProtos, " ") != "h2" {
-			t.Errorf("%+v: %q %q", o.PerConnectionTLSOptions, cfg.ServerName, cfg.NextProtos)
+			t.Errorf("Config(%+v): server name, ALPN = %q, %q, want %q, h2",
+				o.PerConnectionTLSOptions, cfg.ServerName, cfg.NextProtos, o.name)
 		}
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leafSpec{dns: []string{"a.example"}})
@@ -325,7 +326,7 @@ func TestCATransportCredentials(t *testing.T) {
 			}
 			if info := got.Info(); info.SecurityProtocol != c.protocol ||
 				info.ServerName != c.server { //nolint:staticcheck // Only Info exposes these settings.
-				t.Errorf("%+v", info)
+				t.Errorf("Info() = %+v, want protocol %q and server name %q", info, c.protocol, c.server)
 			}
 		})
 	}
@@ -340,7 +341,7 @@ func TestMissingSecretHasNoExpiry(t *testing.T) {
 		"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false,
 	} {
 		if end, ok := s.Status(name).Expiry(); ok != want || ok != end.After(time.Now()) {
-			t.Errorf("%s: %v %t", name, end, ok)
+			t.Errorf("Expiry() of %s = %v, %t, want a future expiry = %v", name, end, ok, want)
 		}
 	}
 }
@@ -366,7 +367,7 @@ func TestFormatSANs(t *testing.T) {
 			t.Errorf("%s, want %s", got, c.want)
 		}
 		if p := peerFromState(&tls.ConnectionState{PeerCertificates: certs}, nil); len(p.DNSSANs) != len(c.dns) {
-			t.Errorf("%+v", p)
+			t.Errorf("peerFromState() = %+v, want the DNS SANs %q", p, c.dns)
 		}
 	}
 }

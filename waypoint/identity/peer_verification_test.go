@@ -153,7 +153,7 @@ func TestURISANsAreNotNormalized(t *testing.T) {
 	pem, _ := ca.issue(t, leafSpec{uris: []string{odd}})
 	c := testutil.Must(parseCertificates(pem))[0]
 	if got := uriSANs(c); len(got) != 1 || got[0] != odd {
-		t.Errorf("%q", got)
+		t.Errorf("uriSANs() = %q, want only %q", got, odd)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestSANMatcher(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := matcher.matches(c); got != m.want {
-			t.Errorf("%s %s: %v", m.kind, m.pattern, got)
+			t.Errorf("%s %s: matches() = %v, want %v", m.kind, m.pattern, got, m.want)
 		}
 	}
 	for host, want := range map[string]bool{

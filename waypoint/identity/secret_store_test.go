@@ -62,7 +62,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 		rows = append(rows, st.Name+" "+st.Version)
 	}
 	if got := strings.Join(rows, ", "); got != "invalid://backend uninitialized, kubernetes://ns/cred v1" {
-		t.Error(got)
+		t.Errorf("secrets = %q, want invalid://backend uninitialized and kubernetes://ns/cred at v1", got)
 	}
 	wantError(t, s.SecretError("invalid://backend"), "could not resolve the secret reference")
 
@@ -85,7 +85,7 @@ func TestPrivateKeyIsNotKeptInDump(t *testing.T) {
 	for _, st := range s.Secrets() {
 		raw := st.Secret.String()
 		if strings.Contains(raw, "PRIVATE") {
-			t.Errorf("%s: %s", st.Name, raw)
+			t.Errorf("dump of %s = %s, want no private key", st.Name, raw)
 		}
 	}
 }

@@ -88,7 +88,8 @@ func TestSecretChangeDetection(t *testing.T) {
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
 		if st := findSecretStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
 			st.Version != c.version || st.Warming {
-			t.Errorf("%s: %+v", c.what, st)
+			t.Errorf("%s: status = %+v, want version %q, changed = %v and not warming",
+				c.what, st, c.version, c.changed)
 		}
 		if c.changed {
 			wantNotified("roots")
@@ -189,7 +190,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
 	if got := computeSecretVersionHash([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
-		t.Error(got)
+		t.Errorf("computeSecretVersionHash() = %v, want 5310a58788781ab2", got)
 	}
 }
 

@@ -66,7 +66,7 @@ func TestSecretExpiresWithLeafOrEarliestRoot(t *testing.T) {
 	chain, _ := ca.issue(t, leafSpec{notAfter: time.Now().Add(time.Minute)})
 	leafs := testutil.Must(parseCertificates(chain))
 	if end, ok := (SecretStatus{Chain: leafs}).Expiry(); !ok || !end.Equal(leafs[0].NotAfter) {
-		t.Error(end, ok)
+		t.Errorf("Expiry() = %v, %v, want %v, true", end, ok, leafs[0].NotAfter)
 	}
 	early := *other.cert
 	early.NotAfter = ca.cert.NotAfter.Add(-time.Minute)
@@ -76,7 +76,7 @@ func TestSecretExpiresWithLeafOrEarliestRoot(t *testing.T) {
 			s.TrustedRoots = append(s.TrustedRoots, a.cert)
 		}
 		if end, ok := s.Expiry(); !ok || !end.Equal(early.NotAfter) {
-			t.Error(end, ok)
+			t.Errorf("Expiry() = %v, %v, want %v, true", end, ok, early.NotAfter)
 		}
 	}
 	if _, ok := (SecretStatus{}).Expiry(); ok {
@@ -97,7 +97,7 @@ func TestReadDataSource(t *testing.T) {
 		"of the environment": {Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "CERTIFICATE"}},
 	} {
 		if got, err := readDataSource(root, ds); err != nil || string(got) != want {
-			t.Errorf("%v: %q %v", ds, got, err)
+			t.Errorf("readDataSource(%v) = %q, %v, want %q", ds, got, err, want)
 		}
 	}
 	for _, ds := range []*corev3.DataSource{
@@ -106,7 +106,7 @@ func TestReadDataSource(t *testing.T) {
 		{Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "NO_SUCH_CERTIFICATE"}},
 	} {
 		if got, err := readDataSource(root, ds); err == nil {
-			t.Errorf("%v: %q", ds, got)
+			t.Errorf("readDataSource(%v) = %q, want an error", ds, got)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 			p.add(certChainCacheKey{byte(i), byte(i >> 8)}, validityPeriod{now, now})
 		}
 		if len(p.validityByChain) != maxCachedChains {
-			t.Errorf("%d", len(p.validityByChain))
+			t.Errorf("the cache has %d chains, want %v", len(p.validityByChain), maxCachedChains)
 		}
 	})
 }

@@ -15,14 +15,14 @@ func TestGRPCStatusMessageAndContentType(t *testing.T) {
 		}
 	}
 	if got := message.EncodeGRPCMessage("a%b\nü~"); got != "a%25b%0A%C3%BC~" {
-		t.Errorf("%q", got)
+		t.Errorf("EncodeGRPCMessage() = %q, want %q", got, "a%25b%0A%C3%BC~")
 	}
 	for ct, want := range map[string]bool{
 		"application/grpc": true, "application/grpc+proto": true, "application/grpc;x": true,
 		"application/grpc-web": false, "text/plain": false,
 	} {
 		if message.IsGRPC(ct) != want {
-			t.Errorf("%q: %v", ct, !want)
+			t.Errorf("IsGRPC(%q) = %v, want %v", ct, !want, want)
 		}
 	}
 }

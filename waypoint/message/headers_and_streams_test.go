@@ -15,7 +15,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 		":method": "GET", ":scheme": "http", ":authority": "Host:80", "host": "Host:80", ":path": "/a?b", "x-a": "1",
 	} {
 		if v, ok := h.Get(name); !ok || v != want {
-			t.Errorf("%s: %q %v", name, v, ok)
+			t.Errorf("Get(%q) = %q, %v, want %q, true", name, v, ok, want)
 		}
 	}
 	if v, _ := h.NthHeaderValue("x-a", 1); v != "2" {
@@ -48,7 +48,7 @@ func TestIsRefusedStream(t *testing.T) {
 	} {
 		for _, r := range e {
 			if r.IsRefusedStream() != want {
-				t.Errorf("%v: %v", r, !want)
+				t.Errorf("IsRefusedStream(%v) = %v, want %v", r, !want, want)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func TestIsRefusedStream(t *testing.T) {
 func TestIsInformational(t *testing.T) {
 	for status, want := range map[int]bool{99: false, 100: true, 101: false, 103: true, 199: true, 200: false} {
 		if (&Head{Status: status}).IsInformational() != want {
-			t.Errorf("%d", status)
+			t.Errorf("IsInformational(%d) = %v, want %v", status, !want, want)
 		}
 	}
 }

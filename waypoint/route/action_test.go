@@ -23,7 +23,7 @@ func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 	cfg, _, err := compileYAML(t,
 		`{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
 	if err != nil {
-		t.Fatalf("%s: %v", action, err)
+		t.Fatalf("compiling %s: %v", action, err)
 	}
 	return cfg.VirtualHosts[0].Routes[0]
 }
@@ -123,7 +123,7 @@ func TestUnknownFractionDenominatorDefaultsTo100(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := cfg.VirtualHosts[0].Routes[0].Forward.Mirrors[0].Part; got != (Fraction{5, 100}) {
-			t.Errorf("%s: %+v", denominator, got)
+			t.Errorf("denominator %s: mirrored fraction = %+v, want 5/100", denominator, got)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestFileBodySizeLimit(t *testing.T) {
 func TestDirectResponseLocationByStatus(t *testing.T) {
 	for status, want := range map[int]bool{200: false, 201: true, 299: false, 300: true, 399: true, 400: false} {
 		if got := (&DirectResponse{Status: status}).Location(newRequest("h", "/")); (got != "") != want {
-			t.Errorf("%d: %q", status, got)
+			t.Errorf("Location() for status %d = %q, want set = %v", status, got, want)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	} {
 		f := compileOneRoute(t, "route: {cluster: c, hash_policy: ["+policy+"]}").Forward
 		if got, ok := f.Hash(newRequest("h", "/"), netip.Addr{}, newCookie); ok || got != 0 {
-			t.Errorf("%s: %x, %t", policy, got, ok)
+			t.Errorf("policy %s: Hash() = %x, %t, want 0, false", policy, got, ok)
 		}
 	}
 	r := compileRouteAllowingWarnings(t,
@@ -196,7 +196,7 @@ func TestCombiningHashPoliciesLosesNoBits(t *testing.T) {
 	for _, v := range strings.Split("abcdefgh", "") {
 		sum := xxhash.Sum64String(v)
 		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, emptyCookieGenerator); got != (sum<<1|sum>>63)^sum {
-			t.Errorf("%s: %x", v, got)
+			t.Errorf("Hash() with x-a %q = %x, want the header's hash combined with itself after a rotation", v, got)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 		// The weighted cluster is compiled later and must not reset the flag.
 		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).
 			VirtualHost.Config.ChangesResponses; got != want {
-			t.Errorf("%q: %t", ops, got)
+			t.Errorf("%q: ChangesResponses = %t, want %v", ops, got, want)
 		}
 	}
 }

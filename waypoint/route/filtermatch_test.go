@@ -17,11 +17,11 @@ func TestNameMatcher(t *testing.T) {
 	n, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
 		`{"patterns": [{"exact": "cookie"}, {"prefix": "x-"}]}`))
 	if err != nil || n.IsEmpty() {
-		t.Fatalf("%+v, %v", n, err)
+		t.Fatalf("CompileNameMatcher() = %+v, %v, want a nonempty matcher", n, err)
 	}
 	for name, want := range map[string]bool{"cookie": true, "x-a": true, "cookies": false} {
 		if got := n.Match(name); got != want {
-			t.Errorf("%s: %t", name, got)
+			t.Errorf("Match(%q) = %t, want %v", name, got, want)
 		}
 	}
 	if none := (NameMatcher{}); !none.IsEmpty() || none.Match("") {
@@ -52,7 +52,7 @@ func TestCompileFilterMatch(t *testing.T) {
 		newRequest("h", "/a", "x-a", "1"): false, newRequest("h", "/a?q"): false,
 	} {
 		if got := m.Matches(h); got != want {
-			t.Errorf("%s %q: %t", h.Path, formatHeaders(h), got)
+			t.Errorf("Matches(%s %q) = %t, want %v", h.Path, formatHeaders(h), got, want)
 		}
 	}
 	const extension = `{"name": "x", "typed_config": {"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "x"}}`

@@ -32,7 +32,7 @@ func newLargeConfig(t testing.TB) *Config {
 `)
 	cfg, notes, err := compileYAML(t, b.String())
 	if err != nil || len(notes) > 0 {
-		t.Fatal(err, notes)
+		t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	return cfg
 }
@@ -137,7 +137,7 @@ func TestStatusHeaderMatch(t *testing.T) {
 	m.valueMatcher = exactMatcher("503")
 	for status, want := range map[int]bool{503: true, 502: false, 0: false} {
 		if got := m.Match(&message.Head{Status: status}); got != want {
-			t.Errorf("%d: %t", status, got)
+			t.Errorf("Match(status %d) = %t, want %v", status, got, want)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func TestRateLimitOptionsApplyToDescriptors(t *testing.T) {
 		limits, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)},
 			Options{})
 		if err != nil {
-			t.Errorf("%s: %v", limit, err)
+			t.Errorf("compiling %s: %v", limit, err)
 			continue
 		}
 		if got := formatDescriptors(limits[0].AppendDescriptor(nil,
@@ -222,7 +222,7 @@ func TestLimitOverrideFromMetadata(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		x.Metadata.Set("limits", "of", filtertest.ParseJSON(t, &structpb.Value{}, "{"+fields+"}"))
 		if got := formatDescriptors(l.AppendDescriptor(nil, x)); got != "remote_address=10.0.0.1"+want {
-			t.Errorf("%s: %q", fields, got)
+			t.Errorf("%s: descriptor = %q, want %q", fields, got, "remote_address=10.0.0.1"+want)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
 	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 ||
 		got[0].Hits != 1e9 {
-		t.Errorf("%+v", got)
+		t.Errorf("AppendDescriptor() = %+v, want one descriptor with 1e9 hits", got)
 	}
 }
 
@@ -273,7 +273,7 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 		{name: direct, match: {path: /direct}, direct_response: {status: 200}}]}]}`
 	cfg, notes, err := compileYAML(t, text)
 	if err != nil || len(notes) > 0 {
-		t.Fatal(err, notes)
+		t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	for i, want := range [][3][2]int{ // route and host counts, by mode
 		{{1, 0}, {1, 1}, {1, 0}}, {{1, 1}, {1, 1}, {1, 1}}, {{0, 1}, {0, 1}, {0, 0}}, {},
@@ -340,6 +340,6 @@ func TestMissingOperatorValueIsOmitted(t *testing.T) {
 	ops, _, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{})
 	if got := ops.HeaderPairs(filtertest.New("GET", "/").Record); err != nil ||
 		!reflect.DeepEqual(got, []string{"x-a", "a"}) {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("HeaderPairs() = %q, %v, want only x-a: a", got, err)
 	}
 }

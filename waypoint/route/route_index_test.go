@@ -32,7 +32,7 @@ func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 	add("get", `prefix: /, headers: [{name: ":method", string_match: {exact: PUT}}]`)
 	cfg, notes, err := compileYAML(t, b.String())
 	if err != nil || len(notes) > 0 {
-		t.Fatal(err, notes)
+		t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	for _, c := range []struct {
 		head *message.Head
@@ -118,7 +118,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 		}
 		h.Fields.Append(fmt.Sprint("x-", i), "wanted")
 		if got := cfg.Match(&Request{Head: h}); got != cfg.VirtualHosts[0].Routes[i] {
-			t.Errorf("%q: %+v", formatHeaders(h), got)
+			t.Errorf("Match(%q) = %+v, want route %v", formatHeaders(h), got, i)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func parseYAML(t testing.TB, text string) *routev3.RouteConfiguration {
 	}
 	rc := &routev3.RouteConfiguration{}
 	if err := protojson.Unmarshal(j, rc); err != nil {
-		t.Fatalf("%v\n%s", err, text)
+		t.Fatalf("parsing the routes: %v\n%s", err, text)
 	}
 	return rc
 }
@@ -307,7 +307,8 @@ func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 			r.Head = &message.Head{Method: "CONNECT", Authority: "10.96.0.10:5000"}
 		}
 		if got := cfg.Match(r); got == nil || got.Forward.Timeout == defaultTimeout && got.Match.Kind != PathConnect {
-			t.Errorf("%s: %+v", rc.GetName(), got)
+			t.Errorf("%s: Match() = %+v, want a route that is for CONNECT or overrides the default timeout",
+				rc.GetName(), got)
 		}
 	}
 	sort.Strings(names)

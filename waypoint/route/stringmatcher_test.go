@@ -29,7 +29,7 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 		expr := randomString(fragments, 6)
 		e, err := compileRegexMatcher(expr)
 		if err != nil {
-			t.Fatalf("%q: %v", expr, err)
+			t.Fatalf("compileRegexMatcher(%q) failed: %v", expr, err)
 		}
 		for range 10 {
 			v := randomString(texts, 6)

@@ -47,7 +47,7 @@ func TestGoogleGRPCTargetURIs(t *testing.T) {
 		if s, err := compileGoogleGRPC(t, uri, ""); err == nil {
 			got = fmt.Sprint(s.Authority, " ", *s.DirectTarget)
 		} else if !strings.Contains(err.Error(), "google_grpc.target_uri") {
-			t.Errorf("%q: %v", uri, err)
+			t.Errorf("compiling target %q: error = %v, want one that names google_grpc.target_uri", uri, err)
 		}
 		if got != want {
 			t.Errorf("%q is %q, want %q", uri, got, want)
@@ -66,7 +66,7 @@ func TestCredentialsAreRejected(t *testing.T) {
 	} {
 		if _, err := compileGoogleGRPC(t, "opa:1", ","+more); err == nil ||
 			!strings.Contains(err.Error(), "credentials: not supported") {
-			t.Errorf("%s: %v", more, err)
+			t.Errorf(`compiling %s: error = %v, want "credentials: not supported"`, more, err)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 	response := &wrapperspb.StringValue{}
 	if err := s.WithInitialMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil ||
 		response.GetValue() != "a" {
-		t.Errorf("%v, %v", response, err)
+		t.Errorf(`Call() = %v, %v, want "a", nil`, response, err)
 	}
 	if m.Get(s.Cluster) != nil {
 		t.Error("it is among the clusters")

@@ -162,7 +162,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 			})
 			for range 100 {
 				if h, err := c.PickHost(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
-					t.Fatalf("%v, %v", h, err)
+					t.Fatalf("PickHost() = %v, %v, want the second host", h, err)
 				}
 			}
 		})
@@ -251,6 +251,6 @@ func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &GRPCService{InitialMetadataPairs: []string{"tenant", "a", "token", "b"}}
 	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadataPairs; !slices.Equal(got,
 		[]string{"token", "b", "key", "token", "tenant", "c"}) {
-		t.Errorf("%q", got)
+		t.Errorf("metadata = %q, want token=b, key=token and tenant=c", got)
 	}
 }

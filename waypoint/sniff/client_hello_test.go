@@ -260,7 +260,7 @@ func goClientHello(name string) []byte {
 func TestGoClientHelloIsParsed(t *testing.T) {
 	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) ||
 		err != nil {
-		t.Errorf("%+v %v", got, err)
+		t.Errorf("inspectHello() = %+v, %v, want TLS with the server name shop.example", got, err)
 	}
 }
 

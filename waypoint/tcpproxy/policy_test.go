@@ -38,7 +38,7 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 			want := map[bool]string{false: "old", true: "new"}[later]
 			if r := m.accessLogRecords[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want ||
 				r.UpstreamCluster != "c" {
-				m.t.Errorf("%+v", r)
+				m.t.Errorf("record = %+v, want policy and details %q, and cluster c", r, want)
 			}
 		})
 	}

@@ -188,7 +188,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
 				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" ||
 				m.session.failedHost.EndpointKey != two {
-				m.t.Errorf("%+v", r)
+				m.t.Errorf("record = %+v, want a second attempt to pod2 after pod1, no bytes sent, and a CONNECT "+
+					"failure with 503", r)
 			}
 			ejected(m, 2)
 		},
@@ -286,7 +287,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 				`after 0s DF, name_not_found name "other": does not match *.example`)
 			if got := m.accessLogRecords[0].UpstreamTransportFailureReason; got !=
 				`name "other": does not match *.example` {
-				m.t.Error(got)
+				m.t.Errorf(`transport failure reason = %q, want that "other" does not match *.example`, got)
 			}
 		},
 		"the client's address decides": func(m *testMesh) {
@@ -399,7 +400,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		}
 		if reports := strings.Join(often.reports,
 			", "); reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
-			m.t.Error(reports)
+			m.t.Errorf(`reports = %q, want "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3"`, reports)
 		}
 		if counts, _ := m.env.RouteMetrics.Snapshot(); len(counts) != 1 || len(watcher.Requests) != 1 {
 			m.t.Errorf("%d routes are counted, %d sessions are shown", len(counts), len(watcher.Requests))
@@ -492,6 +493,6 @@ func TestSmallestWeightsAreSelected(t *testing.T) {
 		got[pickWeightedCluster(tcp)]++
 	}
 	if len(got) != 3 || min(got["a"], got["b"], got["c"]) < 750 {
-		t.Error(got)
+		t.Errorf("picks = %v, want at least 750 for each of a, b and c", got)
 	}
 }

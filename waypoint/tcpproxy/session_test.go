@@ -304,7 +304,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}))
 	s.ProxyUntilClosed(o)
 	if got := <-received; got != "first second" {
-		t.Errorf("%q", got)
+		t.Errorf(`server received %q, want "first second"`, got)
 	}
 }
 

@@ -117,6 +117,6 @@ func TestTableFollowsXDSStream(t *testing.T) {
 	}
 	close(server.protocolErrors)
 	for p := range server.protocolErrors {
-		t.Error(p)
+		t.Errorf("the server detected a protocol error: %v", p)
 	}
 }

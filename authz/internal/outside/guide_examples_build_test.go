@@ -41,7 +41,7 @@ func runCommand(t *testing.T, dir string, args ...string) string {
 	c.Dir = dir
 	out, err := c.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
+		t.Fatalf("command %q failed: %v\n%s", strings.Join(args, " "), err, out)
 	}
 	return string(out)
 }

@@ -96,8 +96,8 @@ func TestDecompileRoundTrip(t *testing.T) {
 				gap := strings.Contains(p.FailureReason, "missing from this filter chain") && tcp
 				bad := strings.Contains(p.FailureReason, "provider is missing or invalid")
 				if p.FailureReason != "" && !gap && !bad {
-					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.FailureReason,
-						formatRBAC(p.OriginalRBACPolicies))
+					t.Errorf("%s: failed to recover %s/%s: %s\n%s",
+						name, p.Namespace, p.Name, p.FailureReason, formatRBAC(p.OriginalRBACPolicies))
 				}
 			}
 			if got != want {
@@ -135,11 +135,11 @@ func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 			t.Fatalf("%s: not JSON", name)
 		}
 		if err := protojson.Unmarshal([]byte(text), config); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("parsing %s: %v", name, err)
 		}
 		found := decompile.RecoverPolicies([]decompile.RBACFilterRules{{Rules: config.GetRules()}})
 		if len(found) != 1 || found[0].FailureReason == "" || found[0].Spec.GetRules() != nil {
-			t.Errorf("%s: %+v", name, found)
+			t.Errorf("%s: RecoverPolicies() = %+v, want one policy with a failure reason and no rules", name, found)
 		} else {
 			t.Logf("%s: %s", name, found[0].FailureReason)
 		}

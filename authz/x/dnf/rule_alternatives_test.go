@@ -84,7 +84,7 @@ func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 		all := dnf.ExpandRules([]istio.Policy{{Namespace: "shop", Name: "p", Spec: spec}})
 		m, err := all[0].CompileMatcher(istio.Target{})
 		if err != nil || m.Match(r) != want {
-			t.Errorf("%v: %v, %v", action, m.Match(r), err)
+			t.Errorf("action %v: Match() = %v, %v, want %v", action, m.Match(r), err, want)
 		}
 	}
 }

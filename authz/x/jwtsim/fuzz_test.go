@@ -34,7 +34,8 @@ func FuzzToken(f *testing.F) {
 			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
 			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden
 			if rejected == (claims != nil) || rejected == (reason == "") || !rejected && status != 0 {
-				t.Errorf("%q: %v %d %q", payload, claims, status, reason)
+				t.Errorf("Authenticate(%q) = %v, %d, %q, want either claims or a 401 or 403 with a reason",
+					payload, claims, status, reason)
 			}
 		}
 	})

@@ -30,7 +30,7 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 				continue // a shell cannot pass UTF-16
 			}
 			if got, err := ReadToken(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
-				t.Errorf("%q: %+v, %v", from, got, err)
+				t.Errorf(`ReadToken(%q) = %+v, %v, want a token with issuer "a"`, from, got, err)
 			}
 		}
 	}

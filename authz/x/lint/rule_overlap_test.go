@@ -35,7 +35,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 		}
 		all := dnf.ExpandRules([]istio.Policy{p})
 		if len(all) != 2 {
-			t.Fatal(len(all))
+			t.Fatalf("ExpandRules() returned %v alternatives, want 2", len(all))
 		}
 		a, b := &all[0], &all[1]
 		covers := pr.ruleSubsumes(a, b)
@@ -52,7 +52,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 		ma, errA := a.CompileMatcher(pr.target)
 		mb, errB := b.CompileMatcher(pr.target)
 		if errA != nil || errB != nil {
-			t.Fatal(errA, errB)
+			t.Fatalf("CompileMatcher() errors = %v, %v, want nil for both", errA, errB)
 		}
 		for i := range found.Queries {
 			q, err := found.Queries[i].ToAuthzRequest(pathnorm.Base)

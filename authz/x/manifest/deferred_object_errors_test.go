@@ -23,7 +23,7 @@ func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Load() error = %v, want one that names b.yaml", name, err)
 		}
 		if set, err := Load([]string{dir}, Options{SkipUnreadableInput: true}); err != nil ||
 			len(set.SkippedInputs) != 1 {

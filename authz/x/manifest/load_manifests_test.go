@@ -79,7 +79,7 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"},
 		Options{Stdin: strings.NewReader(buildPolicyYAMLWithName("two")), Namespace: "shop"})
 	if err != nil || len(set.Policies) != 2 || set.Policies[1].Namespace != "shop" {
-		t.Fatalf("%+v %v", set, err)
+		t.Fatalf("Load() = %+v, %v, want two policies, the second in namespace shop", set, err)
 	}
 	_, err = Load([]string{
 		filepath.Join(dir, "bad.json"), filepath.Join(dir, "empty"), filepath.Join(dir, "none.yaml"), "-",
@@ -161,7 +161,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		set, err := Read([]SourceFile{{Name: "x", Data: data}}, Options{})
 		if (set == nil) == (err == nil) || err != nil && err.Error() == "" {
-			t.Errorf("%v %v", set, err)
+			t.Errorf("Read() = %v, %v, want either a set or an error with a message", set, err)
 		}
 		if set == nil {
 			return
@@ -183,7 +183,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
 	if set, err := Load([]string{dir}, Options{}); err != nil || set.NonManifestInputCount != 5 ||
 		len(set.Policies) != 1 {
-		t.Errorf("%+v %v", set, err)
+		t.Errorf("Load() = %+v, %v, want one policy and five skipped files", set, err)
 	}
 	for name, text := range map[string]string{
 		"a Service that is not YAML": "apiVersion: v1\nkind: Service\n\tmetadata: {name: a}",
@@ -255,7 +255,7 @@ func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 	all, err := LoadPerOverlay([]string{dir}, Options{}, "")
 	if err != nil || len(all) != 2 || all[0].TrustDomains()[0] != "new.example" ||
 		all[1].TrustDomains()[0] != "old.example" {
-		t.Errorf("%v %v", all, err)
+		t.Errorf("LoadPerOverlay() = %v, %v, want two sets with trust domains new.example and old.example", all, err)
 	}
 	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})},
 		Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {

@@ -26,7 +26,7 @@ func TestReadTextEncodings(t *testing.T) {
 	} {
 		set, err := Read([]SourceFile{{Name: "p.yaml", Data: data}}, Options{})
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != "one" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`%s: Read() = %+v, %v, want the single policy "one"`, name, set, err)
 		}
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {

@@ -29,29 +29,30 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	}
 	if r.Path != "/cart?x=it's" || r.Method != "GET" || r.Authority != "cart:80" || r.Scheme != "http" ||
 		r.ServerName != "sni" {
-		t.Errorf("%+v", r)
+		t.Errorf(`ToAuthzRequest() = %+v, want GET http://cart:80/cart?x=it's with server name "sni"`, r)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != "spiffe://cluster.local/ns/shop/sa/web" {
-		t.Error(id, ok)
+		t.Errorf("peer principal = %v, %v, want spiffe://cluster.local/ns/shop/sa/web", id, ok)
 	}
 	if v, ok := r.Headers.Header("x-a", 1); !ok || v != "2" {
-		t.Error(v, ok)
+		t.Errorf(`second x-a header = %q, %v, want "2", true`, v, ok)
 	}
 	if _, ok := r.Headers.Header("x-a", 2); ok {
 		t.Error("three lines")
 	}
 	jwt := r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn")
 	if got := jwt.GetFields()["payload"].GetStructValue().GetFields()["iss"].GetStringValue(); got != "me" {
-		t.Error(got)
+		t.Errorf(`iss claim = %q, want "me"`, got)
 	}
 	if r.Destination != netip.MustParseAddrPort("10.96.0.1:80") || r.RemoteIP.String() != "1.2.3.4" ||
 		r.DirectRemoteIP.String() != "10.0.0.1" {
-		t.Errorf("%v %v %v", r.Destination, r.RemoteIP, r.DirectRemoteIP)
+		t.Errorf("destination, remote IP and direct remote IP = %v %v %v, want 10.96.0.1:80 1.2.3.4 10.0.0.1",
+			r.Destination, r.RemoteIP, r.DirectRemoteIP)
 	}
 	q.IsTCPConnection = true
 	if r, err = q.ToAuthzRequest(pathnorm.Base); err != nil || r.HTTP ||
 		r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
-		t.Errorf("%+v %v", r, err)
+		t.Errorf("ToAuthzRequest() = %+v, %v, want a TCP connection without JWT metadata", r, err)
 	}
 	if _, err := (&query.Query{Path: "/%00"}).ToAuthzRequest(pathnorm.Base); err == nil {
 		t.Error("a NUL was taken")

@@ -20,7 +20,7 @@ func BenchmarkSuggest(b *testing.B) {
 		}
 		var s traffic.PolicyGenerator
 		if err := r.Read("log", strings.NewReader(log), s.Add); err != nil || r.Stats.EntryCount != 1000 {
-			b.Fatal(err, r.Stats)
+			b.Fatalf("Read() = %v with stats %+v, want 1000 entries", err, r.Stats)
 		}
 	}
 }

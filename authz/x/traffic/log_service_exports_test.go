@@ -228,7 +228,7 @@ func TestReadLogServiceExports(t *testing.T) {
 			}
 			for _, e := range all {
 				if o, ok := e.ServiceObject(); !ok || o.Name != "cart" || e.Host != "cart:80" {
-					t.Errorf("%+v", e)
+					t.Errorf("entry = %+v, want Service cart and host cart:80", e)
 				}
 			}
 		})
@@ -252,7 +252,8 @@ func TestReadZtunnelLog(t *testing.T) {
 		if !e.IsTCPConnection || e.Port != 9080 || e.ClientIdentity != "spiffe://cluster.local/ns/default/sa/curl" ||
 			e.SourceIP.String() != "10.244.1.12" || e.ServiceHost != "cart.shop.svc.cluster.local" ||
 			e.WasDenied != (i == 2) {
-			t.Errorf("%+v", e)
+			t.Errorf("entry = %+v, want a TCP connection from curl at 10.244.1.12 to cart:9080 with denied = %v",
+				e, i == 2)
 		}
 	}
 }
@@ -271,7 +272,7 @@ func TestReadZtunnelLogExports(t *testing.T) {
 	} {
 		if all, stats := readLog(t, traffic.LogReaderOptions{}, log); len(all) != 1 ||
 			all[0].ClientIdentity != "spiffe://td/ns/a/sa/b" || all[0].Port != 9080 || stats.UnparsedLines != 0 {
-			t.Errorf("%s: %+v, %+v", log, all, stats)
+			t.Errorf("readLog(%q) = %+v, %+v, want one entry from a/b to port 9080", log, all, stats)
 		}
 	}
 }
@@ -298,7 +299,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ApplicationLogLineCount != 1 ||
 			s.UnparsedLines != 1 ||
 			s.LineCount != 3 || !strings.Contains(s.UnparsedExamples[0].Text, odd) {
-			t.Errorf("%s: %+v", log, s)
+			t.Errorf("readLog(%q) stats = %+v, want one entry, one application line and one unparsed line", log, s)
 		}
 	}
 }
@@ -310,7 +311,7 @@ func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
 		all[0].AttributesPresentInLog&traffic.Host != 0 {
-		t.Errorf("%+v", all)
+		t.Errorf("readLog() = %+v, want one entry without a host", all)
 	}
 }
 
@@ -327,7 +328,7 @@ func TestMalformedFieldsAreUnparsed(t *testing.T) {
 	} {
 		if all, stats := readLog(t, traffic.LogReaderOptions{}, line); len(all) != 0 || stats.UnparsedLines != 1 ||
 			len(stats.UnparsedExamples) != 1 {
-			t.Errorf("%s: %+v, %+v", line, all, stats)
+			t.Errorf("readLog(%q) = %+v, %+v, want no entries and one unparsed line", line, all, stats)
 		}
 	}
 }
@@ -342,7 +343,7 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	log := "time,message\n1," + csvQuote(istioLogLine) + "\n2,\"open" + strings.Repeat("\nx", 4<<20)
 	err = r.Read("log.csv", strings.NewReader(log), func(*traffic.LogEntry) {})
 	if err == nil || !strings.Contains(err.Error(), "unclosed quote") || r.Stats.EntryCount != 1 {
-		t.Errorf("%v, %+v", err, r.Stats)
+		t.Errorf(`Read() = %v with stats %+v, want an "unclosed quote" error after one entry`, err, r.Stats)
 	}
 }
 
@@ -393,7 +394,7 @@ func TestFormatOperatorSyntax(t *testing.T) {
 	}
 	if e := all[0]; e.Method != "GET" || e.Path != "/cart" || e.Status != 200 || e.Host != "cart:80" ||
 		e.ClientIdentity != "spiffe://cluster.local/ns/web/sa/front" || e.ServiceHost != "cart.shop.svc.cluster.local" {
-		t.Errorf("%+v", e)
+		t.Errorf("entry = %+v, want GET cart:80/cart from web/front to cart.shop with status 200", e)
 	}
 }
 
@@ -414,7 +415,7 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 		if all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line); len(all) != 1 ||
 			all[0].Method != "GET" ||
 			all[0].Path != "/a" || all[0].Host != "cart" {
-			t.Errorf("%s: %+v, %+v", format, all, stats)
+			t.Errorf("format %q: readLog() = %+v, %+v, want one entry for GET cart/a", format, all, stats)
 		}
 	}
 	if all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"},

@@ -77,12 +77,12 @@ func TestReadLogFormats(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			all, stats := readLog(t, c.options, c.log)
 			if len(all) == 0 {
-				t.Fatalf("%+v", stats)
+				t.Fatalf("readLog() returned no entries, want at least one; stats: %+v", stats)
 			}
 			e := all[0]
 			if o, ok := e.ServiceObject(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok ||
 				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
-				t.Errorf("%+v", e)
+				t.Errorf("entry = %+v, want GET cart:80/cart/1?x=1 to Service shop/cart", e)
 			}
 			if e.AttributesPresentInLog&c.lacks != 0 {
 				t.Errorf("it has the %s", e.AttributesPresentInLog&c.lacks)
@@ -106,7 +106,7 @@ func TestCraftedUserAgentCannotForgeAccessLogFields(t *testing.T) {
 	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
 	all, _ := readLog(t, traffic.LogReaderOptions{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
 	if len(all) != 1 || all[0].Host != "cart:80" || all[0].ServiceHost != "cart.shop.svc.cluster.local" {
-		t.Errorf("%+v", all)
+		t.Errorf("readLog() = %+v, want one entry with host cart:80 and Service cart.shop", all)
 	}
 }
 
@@ -117,12 +117,12 @@ func TestReadTCPConnection(t *testing.T) {
 		" 0 ").Replace(istioLogLine)
 	all, stats := readLog(t, traffic.LogReaderOptions{}, tcp)
 	if len(all) != 1 || !all[0].IsTCPConnection || all[0].Port != 3306 {
-		t.Fatalf("%+v %+v", all, stats)
+		t.Fatalf("readLog() = %+v, %+v, want one TCP connection to port 3306", all, stats)
 	}
 	var s traffic.PolicyGenerator
 	s.Add(&all[0])
 	if p := s.Policies(); len(p) != 1 || fmt.Sprint(p[0].Rules[0].Operations[0].Ports) != "[3306]" {
-		t.Errorf("%+v", p)
+		t.Errorf("Policies() = %+v, want one policy for port 3306", p)
 	}
 }
 
@@ -248,7 +248,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 			strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
 		p := traffic.Replayer{Manifests: set}
 		if _, err := p.Decide(&all[0]); (err == nil) != want {
-			t.Errorf("%s: %v", host, err)
+			t.Errorf("Decide() for host %q: error = %v, want success = %v", host, err, want)
 		}
 	}
 }
@@ -269,7 +269,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		if n := r.Stats.EntryCount + r.Stats.ApplicationLogLineCount + r.Stats.UnparsedLines; n != r.Stats.LineCount {
-			t.Errorf("%+v", r.Stats)
+			t.Errorf("stats = %+v, want entries, application lines and unparsed lines to add up to LineCount", r.Stats)
 		}
 		var out strings.Builder
 		policies := s.Policies()
@@ -374,6 +374,6 @@ spec:
 	p := &traffic.Replayer{Manifests: set}
 	result, err := p.Decide(&entries[0])
 	if err != nil || result.Decision != traffic.Allowed {
-		t.Errorf("%+v %v", result, err)
+		t.Errorf("Decide() = %+v, %v, want allowed", result, err)
 	}
 }

@@ -30,7 +30,7 @@ func parsePolicies(t testing.TB, specs ...string) []istio.Policy {
 			err = protojson.Unmarshal(raw, spec)
 		}
 		if err != nil {
-			t.Fatalf("%s: %v", text, err)
+			t.Fatalf("YAMLToJSON(%q) failed: %v", text, err)
 		}
 		spec.TargetRefs = []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "cart"}}
 		out = append(out, istio.Policy{Namespace: "shop", Name: "p" + string(rune('0'+i)), Spec: spec})
@@ -90,7 +90,7 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 	if c.TotalRuleBranches != 8 || c.MatchedRuleBranches != 8 ||
 		c.ClausesTestedInIsolation != c.ClauseCount ||
 		c.SearchLimitReached || len(c.RulesWithoutMatchingRequest) > 0 {
-		t.Errorf("%+v", c)
+		t.Errorf("coverage = %+v, want all 8 branches matched and every clause tested within the search limit", c)
 	}
 	allowed := 0
 	set := compileChain(t, p)
@@ -119,16 +119,16 @@ func TestUnmatchableRulesAreListed(t *testing.T) {
 	if got := mustGenerate(t, p,
 		witness.Options{}).Coverage.RulesWithoutMatchingRequest; !slices.Equal(got,
 		[]string{"shop/p0 rules[0] to[0]"}) {
-		t.Error(got)
+		t.Errorf("RulesWithoutMatchingRequest = %q, want only shop/p0 rules[0] to[0]", got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
 	found := mustGenerate(t, p, witness.Options{MeshAndProtocolSettings: istio.Target{TCP: true}})
 	if got := found.Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
-		t.Error(got)
+		t.Errorf("RulesWithoutMatchingRequest = %q, want only shop/p0 rules[0] to[0]", got)
 	}
 	for _, q := range found.Queries {
 		if !q.IsTCPConnection || q.Method != "" {
-			t.Error(q)
+			t.Errorf("generated query = %v, want a TCP connection without a method", q)
 		}
 	}
 }
@@ -137,11 +137,11 @@ func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	p := parsePolicies(t, policyYAMLUsingAllFields, "action: DENY\n"+strings.TrimPrefix(policyYAMLUsingAllFields, "\n"))
 	a, b := mustGenerate(t, p, witness.Options{MaxRequests: 500}), mustGenerate(t, p, witness.Options{MaxRequests: 500})
 	if len(a.Queries) != 500 || !a.Coverage.SearchLimitReached {
-		t.Errorf("%d %+v", len(a.Queries), a.Coverage)
+		t.Errorf("got %d queries with coverage %+v, want 500 and the search limit reached", len(a.Queries), a.Coverage)
 	}
 	for i := range a.Queries {
 		if a.Queries[i].ShellArgs() != b.Queries[i].ShellArgs() {
-			t.Fatalf("%v\n%v", a.Queries[i], b.Queries[i])
+			t.Fatalf("query %v differs between two runs:\n%v\n%v", i, a.Queries[i], b.Queries[i])
 		}
 	}
 }

@@ -26,7 +26,7 @@ func BenchmarkEngines(b *testing.B) {
 				engine := cachedEngine(b, name, n)
 				runWithCPUTime(b, func() {
 					if allowed, err := engine.Decide(RequestAllowedOnlyByLastPolicy); err != nil || !allowed {
-						b.Fatal(allowed, err)
+						b.Fatalf("Decide() = %v, %v, want true, nil", allowed, err)
 					}
 				})
 			})
@@ -77,7 +77,7 @@ func BenchmarkTarget(b *testing.B) {
 			}
 			runWithCPUTime(b, func() {
 				if d := set.Decide(r); !d.Allowed {
-					b.Fatal(d)
+					b.Fatalf("Decide() = %v, want allowed", d)
 				}
 			})
 		})

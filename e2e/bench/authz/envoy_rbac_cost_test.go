@@ -32,6 +32,6 @@ func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 	}
 	cost, err := e.Measure(ctx, BaselineWithoutRBACFilter, 300*time.Millisecond)
 	if err != nil || cost.RequestCount == 0 || cost.CPUTime == 0 {
-		t.Errorf("%+v, %v", cost, err)
+		t.Errorf("Measure() = %+v, %v, want a nonzero request count and CPU time", cost, err)
 	}
 }

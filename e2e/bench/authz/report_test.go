@@ -99,7 +99,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			missed++
 			if x.Benchmark != "Target/decide/set=exact-10000x10" &&
 				x.Description != "`waypoint authz lint` with 2,000 policies" {
-				t.Errorf("%+v", x)
+				t.Errorf("missed target = %+v, want only the decide and lint targets to be missed", x)
 			}
 		}
 	}

@@ -14,7 +14,7 @@ func TestParseWrkOutput(t *testing.T) {
 	}
 	if r.RequestCount != 1000 || r.RequestsPerSecond() != 500 || r.Latency.Quantile(0.99) != 900*time.Microsecond ||
 		r.Latency.Quantile(0.999) != 1200*time.Microsecond {
-		t.Errorf("%+v", r)
+		t.Errorf("parseOutput() = %+v, want 1000 requests at 500/s, with p99 900µs and p99.9 1.2ms", r)
 	}
 	for name, out := range map[string]string{
 		"nothing":         before,

@@ -22,7 +22,7 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 		if i%2 == 0 {
 			var err error
 			if s, err = w.RandomIstioPolicySet(network); err != nil {
-				t.Fatalf("%d: %v", i, err)
+				t.Fatalf("generating policy set %d: %v", i, err)
 			}
 		}
 		if len(s.Filters) > pair.MaxRBACFilters || s.IsNetworkFilter != network {
@@ -30,7 +30,7 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 		}
 		filters += len(s.Filters)
 		if _, err := s.Compile(); err != nil {
-			t.Errorf("%d: %v", i, err)
+			t.Errorf("compiling policy set %d: %v", i, err)
 		}
 	}
 	if filters < generatedSetCount {

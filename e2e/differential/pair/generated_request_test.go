@@ -62,7 +62,8 @@ func TestToAuthzRequest(t *testing.T) {
 	view, ok := r.ToAuthzRequest(c, 80)
 	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() ||
 		view.DirectRemoteIP != loopback || view.Destination != proxied {
-		t.Errorf("%+v", view)
+		t.Errorf("ToAuthzRequest() = %+v, want H/b?c, with the proxied source and destination and a loopback peer",
+			view)
 	}
 	for i, want := range []string{"1", "2"} {
 		if got, ok := view.Headers.Header("x-a", i); !ok || got != want {

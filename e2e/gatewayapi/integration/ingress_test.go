@@ -51,6 +51,6 @@ func startIngress(ctx context.Context, t *testing.T, l *lab.Lab) {
 	out, err := l.RunShellCommand(ctx,
 		fmt.Sprintf(`kubectl patch service -n istio-system istio-ingressgateway --subresource=status --type=merge -p '{"status":{"loadBalancer":{"ingress":[{"ip":%q}]}}}'`, pods[0].Status.PodIP))
 	if err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("kubectl patch failed: %v: %s", err, out)
 	}
 }

@@ -155,7 +155,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	outcomes := results.OutcomesByTestName()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
 		pods, _ := l.RunShellCommand(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
-		t.Errorf("%v\n%s", failed, pods)
+		t.Errorf("Istio's integration suite failed: %v\n%s", failed, pods)
 	}
 	if *reportDir != "" {
 		if err := WriteOutcomes(*reportDir, *proxyName, outcomes); err != nil {

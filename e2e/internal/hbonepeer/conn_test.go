@@ -166,6 +166,6 @@ func TestReadReturnsDataBeforeResetError(t *testing.T) {
 	got, err := io.ReadAll(s)
 	var reset *ResetError
 	if string(got) != "answer" || !errors.As(err, &reset) || reset.Code != http2.ErrCodeNo {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf(`ReadAll() = %q, %v, want "answer" and a reset with NO_ERROR`, got, err)
 	}
 }

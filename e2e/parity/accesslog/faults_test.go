@@ -486,7 +486,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 				defer func() { <-slots }()
 				port, err := sendFaultRequest(s, f)
 				if err != nil {
-					t.Errorf("%s: %s: %v", s.Name, f.name, err)
+					t.Errorf("%s: %s: request failed: %v", s.Name, f.name, err)
 				}
 				mu.Lock()
 				ports[s][f.name] = port

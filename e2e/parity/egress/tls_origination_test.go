@@ -126,7 +126,7 @@ func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 			for _, request := range c.Requests {
 				o, err := sendRequest(client, c.Name, request)
 				if err != nil {
-					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+					t.Fatalf("%s: %s: request %s failed: %v", s.Name, c.Name, request, err)
 				}
 				got[s] = append(got[s],
 					sidebyside.RequestOutcome{CaseName: c.Name, Request: request, ObservedValues: o})

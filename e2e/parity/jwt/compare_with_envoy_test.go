@@ -243,7 +243,7 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 					values, err := sendRequest(clients[v%2], hostForCase(i),
 						issuer.expandPlaceholders(t, request, tokens), id)
 					if err != nil {
-						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+						t.Fatalf("%s: %s: request %s failed: %v", s.Name, c.Name, request, err)
 					}
 					o := sidebyside.RequestOutcome{
 						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), ObservedValues: values,

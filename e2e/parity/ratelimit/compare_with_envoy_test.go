@@ -233,7 +233,7 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 				id := fmt.Sprintf("id-%d-%d", i, k)
 				o, err := sendRequest(client, hostForCase(i), request, id)
 				if err != nil {
-					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+					t.Fatalf("%s: %s: request %s failed: %v", s.Name, c.Name, request, err)
 				}
 				o["id"] = id
 				got[s] = append(got[s],

@@ -148,7 +148,7 @@ func TestRoutingMatchesEnvoy(t *testing.T) {
 						for v, client := range clients {
 							o, err := sendRequest(client, hostForCase(k), request)
 							if err != nil {
-								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
+								t.Fatalf("%s: %s: request %s failed: %v", side.Name, c.Name, request, err)
 							}
 							got[side] = append(got[side], sidebyside.RequestOutcome{
 								CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,

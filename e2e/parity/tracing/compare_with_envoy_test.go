@@ -176,7 +176,7 @@ func sendAllRequests(
 			}
 			resp, err := client.Do(req)
 			if err != nil {
-				t.Errorf("%s: %s: %v", s.Name, name, err)
+				t.Errorf("%s: %s: request failed: %v", s.Name, name, err)
 				continue
 			}
 			_, _ = io.Copy(io.Discard, resp.Body) // only the status and headers matter

@@ -82,7 +82,7 @@ func buildGoPlugin(t *testing.T) string {
 	c.Dir, c.Env = "testdata/go",
 		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if text, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, text)
+		t.Fatalf("go build failed: %v\n%s", err, text)
 	}
 	return out
 }

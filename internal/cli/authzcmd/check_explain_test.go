@@ -100,7 +100,7 @@ func runCommandAndDecodeCheckResult(t *testing.T, args []string) (*checkResult, 
 	}
 	r := &checkResult{}
 	if err := json.Unmarshal(out.Bytes(), r); err != nil {
-		t.Fatalf("%q: %v\n%s", args, err, out.Bytes())
+		t.Fatalf("decoding the output of %q: %v\n%s", args, err, out.Bytes())
 	}
 	return r, code
 }

@@ -25,7 +25,7 @@ func mustRunAuthz(t *testing.T, stdin []byte, args ...string) []byte {
 	root.SetErr(&notes)
 	root.SetArgs(append([]string{"authz"}, args...))
 	if err := root.Execute(); err != nil {
-		t.Fatalf("%v: %v\n%s", args, err, notes.Bytes())
+		t.Fatalf("authz %v failed: %v\n%s", args, err, notes.Bytes())
 	}
 	return out.Bytes()
 }
@@ -100,12 +100,12 @@ spec:
 	filters := mustRunAuthz(t, nil, "convert", "-f", file)
 	if recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-")); !strings.Contains(recoveredYAML,
 		"selector:\n    matchLabels:\n      app: cart\n") || strings.Contains(recoveredYAML, "targetRefs") {
-		t.Errorf("%s", recoveredYAML)
+		t.Errorf("convert printed:\n%s\nwant a selector for app: cart and no targetRefs", recoveredYAML)
 	}
 	dump := `[{"name": "virtualInbound", "filter_chains": ` +
 		strings.ReplaceAll(string(filters), "Pod/shop/app=cart", "0.0.0.0_80") + `}]`
 	if recoveredYAML := string(mustRunAuthz(t, []byte(dump), "convert", "-f", "-")); !strings.Contains(recoveredYAML,
 		"<label of the pods>") {
-		t.Errorf("%s", recoveredYAML)
+		t.Errorf("convert printed:\n%s\nwant the placeholder <label of the pods>", recoveredYAML)
 	}
 }

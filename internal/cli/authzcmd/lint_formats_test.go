@@ -103,7 +103,7 @@ func TestLintGitHubAndGitLabOutput(t *testing.T) {
 	var issues []gitLabIssue
 	if err := json.Unmarshal([]byte(out), &issues); err != nil || len(issues) == 0 ||
 		issues[0].Location.Path != "a,b.yaml" || issues[0].Fingerprint == "" {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("GitLab output = %s (error: %v), want an issue in a,b.yaml with a fingerprint", out, err)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestPreCommitHooks(t *testing.T) {
 		Args  []string
 	}
 	if err := yaml.Unmarshal(text, &hooks); err != nil || len(hooks) == 0 {
-		t.Fatal(err, hooks)
+		t.Fatalf("parsed hooks = %v, %v, want at least one", hooks, err)
 	}
 	t.Chdir(t.TempDir())
 	writeFile(t, "policies/a.yaml", flawedPolicyYAML)

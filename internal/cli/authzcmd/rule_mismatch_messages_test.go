@@ -63,7 +63,7 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 		rules, err := istio.Compile([]istio.Policy{{Namespace: "ns", Name: "p", Spec: spec}},
 			istio.Target{Gateway: istio.Object{Namespace: "ns", Name: "w"}})
 		if err != nil {
-			t.Fatalf("%s: %v", c.rule, err)
+			t.Fatalf("Compile(%s) failed: %v", c.rule, err)
 		}
 		chain, err := rules.Chain()
 		if err != nil {
@@ -73,7 +73,7 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 			HTTP: true, Method: "GET", Path: "/", Authority: "x",
 		}).Stages[0].Enforced.Policies[0].Reasons
 		if len(reasons) != 1 {
-			t.Errorf("%s: %v", c.rule, reasons)
+			t.Errorf("rule %s: Explain() reasons = %v, want one", c.rule, reasons)
 			continue
 		}
 		name, wants := reasontext.AttributeName(reasons[0].Attribute),

@@ -95,7 +95,7 @@ func TestOnlyIDSelectsOneRequest(t *testing.T) {
 	all := mustPlan(t, Options{SendAllRequests: true})
 	one := mustPlan(t, Options{SendAllRequests: true, OnlyRequestID: all.Requests[3].ID})
 	if len(one.Requests) != 1 || one.Requests[0].Description != all.Requests[3].Description {
-		t.Errorf("%v", one.Requests)
+		t.Errorf("planned requests = %v, want only %q", one.Requests, all.Requests[3].Description)
 	}
 }
 

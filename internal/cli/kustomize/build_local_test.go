@@ -37,7 +37,7 @@ func TestBuild(t *testing.T) {
 	out, err := Build(filepath.Join(dir, "prod"))
 	if err != nil || !strings.Contains(string(out), "name: prod-read") ||
 		!strings.Contains(string(out), "namespace: shop") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("Build() = %q, %v, want prod-read in namespace shop", out, err)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestBuildRejectsRemoteReferences(t *testing.T) {
 		})
 		if _, err := Build(filepath.Join(dir, "prod")); err == nil ||
 			!strings.Contains(err.Error(), address+", which is not available locally") {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf(`Build() of %q: error = %v, want "not available locally"`, text, err)
 		}
 	}
 }

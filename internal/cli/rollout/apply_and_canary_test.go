@@ -211,7 +211,7 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	steps, _, err = Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
-		t.Errorf("%v %s", err, got)
+		t.Errorf("unenforced policies = %s, %v, want none", got, err)
 	}
 	steps, _, err = Apply(f,
 		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
@@ -273,7 +273,8 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 	if !strings.Contains(steps[0].StdinManifest, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
 		!strings.Contains(notes[0], "also selects pods of service "+
 			"account web") {
-		t.Errorf("%s\n%q", steps[0].StdinManifest, notes)
+		t.Errorf("Apply() manifest:\n%s\nnotes: %q\nwant the proxy image annotation and a note about service account "+
+			"web", steps[0].StdinManifest, notes)
 	}
 	if _, _, err := Apply(shopNamespaceState(t, ""),
 		DedicatedWaypointOptions{WorkloadServiceAccount: "card", TrafficType: "service"}); err == nil ||
@@ -309,12 +310,12 @@ func TestWaypointName(t *testing.T) {
 		name := WaypointName(account)
 		if len(name) > 63 || !serviceNamePattern.MatchString(name) || seen[name] ||
 			!strings.HasSuffix(name, "-waypoint") {
-			t.Errorf("%s: %s", account, name)
+			t.Errorf("WaypointName(%q) = %s, want a unique, valid Service name that ends in -waypoint", account, name)
 		}
 		seen[name] = true
 	}
 	if got := WaypointName("cart"); got != "cart-waypoint" {
-		t.Error(got)
+		t.Errorf(`WaypointName("cart") = %q, want "cart-waypoint"`, got)
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
 		if _, _, err := Apply(shopNamespaceState(t, ""),

@@ -77,7 +77,8 @@ func TestReadNamespace(t *testing.T) {
 	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensionResources) != 1 ||
 		len(f.networkPolicies) != 1 ||
 		len(f.Pods) != 1 || f.findGateway("old") == nil {
-		t.Errorf("%+v", f)
+		t.Errorf("ReadNamespace() = %+v, want waypoint shop/old with its Gateway, one extension, one NetworkPolicy "+
+			"and one pod", f)
 	}
 	const want = "telemetries.telemetry.istio.io is forbidden"
 	if len(f.unread) != 1 || !strings.Contains(joinUnread(f.unread).Error(), want) {

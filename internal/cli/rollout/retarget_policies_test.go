@@ -32,7 +32,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	steps, notes, err := Apply(f, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
-		t.Errorf("%v\n%s\n%q", err, got, notes)
+		t.Errorf("Apply() = %v\n%s\n%q\nwant the policies retargeted first, and a note about the targetRef",
+			err, got, notes)
 	}
 	if lost := f.Effects(nil, "cart-waypoint", steps).Unsafe; len(lost) > 0 {
 		t.Errorf("got unsafe changes %q, want none", lost)
@@ -40,7 +41,7 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	// At 0% no traffic moves, so no policy needs to be retargeted.
 	o.TrafficPercent = 0
 	if steps, _, err = Apply(f, o); err != nil || mutatingCommands(steps) != "apply -f -" {
-		t.Errorf("%v\n%s", err, mutatingCommands(steps))
+		t.Errorf("Apply() = %v\n%s\nwant only \"apply -f -\"", err, mutatingCommands(steps))
 	}
 }
 
@@ -88,7 +89,7 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
-		t.Errorf("%v\n%s", err, got)
+		t.Errorf("commands = %v\n%s\nwant a patch that records the previous waypoint", err, got)
 	}
 	f = stateAfterSteps(t, f, steps)
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
@@ -96,6 +97,6 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	steps, _, err = DeleteSteps(f, "cart-waypoint")
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
-		t.Errorf("%v\n%s", err, got)
+		t.Errorf("commands = %v\n%s\nwant a patch that restores the previous waypoint", err, got)
 	}
 }

@@ -75,7 +75,7 @@ func TestIntervalStatsTable(t *testing.T) {
 	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 ||
 		w.Routes[0].P50LatencyMillis != 1 ||
 		w.Routes[0].P99LatencyMillis != 1 {
-		t.Errorf("%+v", w.Routes)
+		t.Errorf("routes = %+v, want two, the first with 600 requests, 1%% errors and a latency of 1ms", w.Routes)
 	}
 }
 

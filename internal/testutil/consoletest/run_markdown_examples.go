@@ -63,7 +63,7 @@ func Run(t *testing.T, file, program string, main MainFunc, update bool) {
 	r := &exampleRunner{program: program, main: main}
 	got, err := r.runMarkdown(string(raw))
 	if err != nil {
-		t.Fatalf("%s: %v", filepath.Base(file), err)
+		t.Fatalf("running the examples in %s: %v", filepath.Base(file), err)
 	}
 	switch {
 	case got == string(raw):

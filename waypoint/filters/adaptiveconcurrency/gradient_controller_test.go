@@ -28,7 +28,7 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 			x := New("GET", "/")
 			if f.Request(x) == filter.Stop {
 				if r := x.TakePendingLocalReply(); r.Status != 503 || r.ResponseCodeDetails != "reached_concurrency_limit" {
-					t.Errorf("%+v", r)
+					t.Errorf("reply = %+v, want 503 with reached_concurrency_limit", r)
 				}
 				rejected++
 				return

@@ -89,7 +89,7 @@ func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 			x.Request.Fields.SetByLowercaseName("authorization", authorization)
 		}
 		if got := f.Request(x); got != want {
-			t.Errorf("%q: %v", authorization, got)
+			t.Errorf("Request() with authorization %q = %v, want %v", authorization, got, want)
 		}
 		name := x.Metadata.Get("basic", "username").GetStringValue()
 		if (name == "ann") != (authorization == basicAuthHeader("ann:secret")) {
@@ -106,7 +106,7 @@ func TestUserListValidation(t *testing.T) {
 	} {
 		if _, err := parseUserList(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}},
 			""); (err == nil) != ok {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("parseUserList(%q) error = %v, want valid = %v", text, err, ok)
 		}
 	}
 }
@@ -120,6 +120,6 @@ func TestRepeatedHeaderAndRealmEscaping(t *testing.T) {
 		"authorization: "+basicAuthHeader("root:"))
 	f.Request(x)
 	if r := x.TakePendingLocalReply(); r.Status != 401 || r.Headers[1] != `Basic realm="http://shop.example/?a=\"\\"` {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want 401 with an escaped realm", r)
 	}
 }

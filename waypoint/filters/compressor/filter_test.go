@@ -171,7 +171,7 @@ func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 	}
 	prefers := []filter.HTTPFilter{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
 	if _, h := roundTrip(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || headerValue(h, "content-encoding") != "zstd" {
-		t.Errorf("%v", h.All())
+		t.Errorf("response headers = %v, want content-encoding: zstd", h.All())
 	}
 }
 

@@ -35,7 +35,7 @@ func roundTrip(
 	if preflight {
 		r := x.TakePendingLocalReply()
 		if r.Status != 200 || r.Body != "" || r.ResponseCodeDetails != "cors_response" {
-			t.Errorf("%+v", r)
+			t.Errorf("reply = %+v, want an empty 200 with cors_response", r)
 		}
 		for i := 0; i < len(r.Headers); i += 2 {
 			x.Response.Fields.Append(r.Headers[i], r.Headers[i+1])

@@ -143,7 +143,8 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 		w.grpcFilter("grpc", c.config).Request(x)
 		if r := x.TakePendingLocalReply(); r.Cause != failures.AuthorizationService ||
 			r.Reason != "invalid response from the authorization service: "+c.want {
-			t.Errorf("%s: %v, %s", c.response, r.Cause, r.Reason)
+			t.Errorf("%s: cause, reason = %v, %s, want AuthorizationService, invalid response: %v",
+				c.response, r.Cause, r.Reason, c.want)
 		}
 	}
 }
@@ -229,7 +230,7 @@ func TestDurationMetadataIsSetOnlyOnAllow(t *testing.T) {
 		x := New("GET", "/")
 		w.grpcFilter("grpc", "").Request(x)
 		if got := x.Metadata.Get(metadataNamespace, "ext_authz_duration"); (got != nil) != want {
-			t.Errorf("%s: %v", response, got)
+			t.Errorf("%s: ext_authz_duration = %v, want set = %v", response, got, want)
 		}
 	}
 }
@@ -309,10 +310,10 @@ func TestRequestBodyLimit(t *testing.T) {
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
 		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusRequestEntityTooLarge ||
 			r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
-			t.Errorf("%+v: %+v", c, r)
+			t.Errorf(`%+v: reply = %+v, want 413 with cause AuthorizationLimit and reason "3"`, c, r)
 		}
 		if got != c.want {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("%+v: checked body = %q, want %q", c, got, c.want)
 		}
 	}
 }

@@ -79,7 +79,8 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			runCheck()
 			if p := w.deps.ExternalServiceOutages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
 				(p[0].TrafficImpact == problems.ServesAll) != open {
-				t.Errorf("%s%s: %+v", name, config, p)
+				t.Errorf(`%s%s: Problems() = %+v, want one for "cluster http" with serves all = %v`,
+					name, config, p, open)
 			}
 		}
 	}
@@ -130,7 +131,7 @@ func TestConnectionDenialReason(t *testing.T) {
 		d := w.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
 		if d == nil || d.Cause != c.cause || d.AuthzDecision.Detail != c.detail+d.Reason ||
 			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.AuthzDecision.Allowed {
-			t.Errorf("%+v: %+v", c, d)
+			t.Errorf("denial = %+v, want %+v", d, c)
 		}
 	}
 }
@@ -146,7 +147,7 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	defer stop()
 	if d := w.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
 		d.ResponseCodeDetails != responseCodeDetailsError || ctx.Err() != nil {
-		t.Errorf("%+v", d)
+		t.Errorf("denial = %+v, want %v before the context ends", d, responseCodeDetailsError)
 	}
 }
 
@@ -240,7 +241,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
 		x.Callbacks = tracingCallbacks{GetFakeCallbacks(x)}
 		if w.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", c.config, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", c.config, x.TakePendingLocalReply())
 		}
 		if got := <-checks; got != c.want {
 			t.Errorf("%s: %s, want %s", c.config, got, c.want)
@@ -289,7 +290,7 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 		x := New("GET", "/")
 		w.httpServiceFilter("60s", "", "").Request(x)
 		if r := x.TakePendingLocalReply(); r.ResponseCodeDetails != want || r.Body != "" {
-			t.Errorf("%d: %+v", status, r)
+			t.Errorf("status %d: reply = %+v, want details %q and no body", status, r, want)
 		}
 	}
 }
@@ -299,7 +300,7 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
-		t.Errorf("%v: %+v", a, x.TakePendingLocalReply())
+		t.Errorf("Request() = %v with reply %+v, want Abandon", a, x.TakePendingLocalReply())
 	}
 }
 
@@ -317,9 +318,9 @@ func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 	}
 	if got := fmt.Sprint(w.requests()[0].GetAttributes().GetContextExtensions()); got != "map[a:b]" {
-		t.Error(got)
+		t.Errorf("context extensions = %v, want map[a:b]", got)
 	}
 }

@@ -37,7 +37,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 		x.Record.Wanted = telemetry.WantPolicyTime
 		x.Record.Start = time.Now().Add(-time.Second)
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", config, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", config, x.TakePendingLocalReply())
 		}
 		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
 			t.Errorf("policy took from %v to %v", r.PolicyStart, r.PolicyEnd)
@@ -46,7 +46,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 		a := checks[len(checks)-1].GetAttributes()
 		h := a.GetRequest().GetHttp()
 		if h.GetPath() != "/!" || a.GetSource().GetService() != "web!" || h.GetHeaders()["x-a"] != "1,€!" {
-			t.Errorf("%+v", a)
+			t.Errorf(`attributes = %+v, want invalid UTF-8 replaced with "!" in the path, source service and x-a`, a)
 		}
 		var got []string
 		for name, is := range map[string]bool{
@@ -103,7 +103,8 @@ func TestConnectionCheckAttributes(t *testing.T) {
 			(a.GetTlsSession().GetSni() == "shop.example") != want ||
 			(a.GetMetadataContext().GetFilterMetadata()["mine"] != nil) != want ||
 			len(a.GetMetadataContext().GetFilterMetadata()) > 1 {
-			t.Errorf("%s: %+v", config, a)
+			t.Errorf("%s: attributes = %+v, want shop.example:80, no source address, and SNI and metadata = %v",
+				config, a, want)
 		}
 	}
 }
@@ -214,7 +215,7 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("%+v", x.TakePendingLocalReply())
+			t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 		}
 		if n := GetFakeCallbacks(x).ClearRouteCalls; n != want {
 			t.Errorf("%s: chosen anew %d times", config, n)

@@ -78,7 +78,7 @@ func TestHeadersToRemove(t *testing.T) {
 	} {
 		x := New("GET", "/", "x-admin: 1", "x-role: root", "x-kept: 1")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", name, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", name, x.TakePendingLocalReply())
 		}
 		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
 			[]string{"x-kept"}) {
@@ -170,7 +170,7 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 	}
 	x.Response = &message.Head{Status: 200}
 	f.(filter.ResponseHeaderFilter).Response(x)
@@ -202,7 +202,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 		GetFakeCallbacks(x).Body = []byte("body")
 		SetPerRouteConfig(x, config)
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("%+v", x.TakePendingLocalReply())
+			t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 		}
 		checks := w.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetBody(); got != want {
@@ -238,7 +238,7 @@ func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 	for config, want := range map[string]filter.FilterChainAction{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
 		x := New("GET", "/")
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
-			t.Errorf("%s: %v", config, got)
+			t.Errorf("config %q: Request() = %v, want %v", config, got, want)
 		} else if got == filter.Stop && x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
 			t.Errorf("%s: refused for another reason", config)
 		}
@@ -257,10 +257,10 @@ func TestDynamicMetadataFromResponse(t *testing.T) {
 		w.setResponse(response)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-			t.Fatalf("%s: %+v", response, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", response, x.TakePendingLocalReply())
 		}
 		if got := x.Metadata.Get("envoy.filters.http.ext_authz", "user").GetStringValue(); got != want {
-			t.Errorf("%s: %q", response, got)
+			t.Errorf("%s: user metadata = %q, want %q", response, got, want)
 		}
 	}
 }

@@ -184,7 +184,8 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		}
 		if r := x.TakePendingLocalReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
 			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
-			t.Errorf("%s %s: %+v", c.cluster, c.response, r)
+			t.Errorf("%s %s: reply = %+v, want %v with %v and the UAEX flag",
+				c.cluster, c.response, r, c.status, c.details)
 		}
 		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" ||
 			!strings.Contains(a.Reason(), "service") {
@@ -221,7 +222,7 @@ func TestShadowMode(t *testing.T) {
 		w.setResponse(c.response)
 		x := New("GET", "/")
 		if w.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
-			t.Errorf("%s: %+v", c.response, x.TakePendingLocalReply())
+			t.Errorf("%s: Request() replied %+v, want Continue", c.response, x.TakePendingLocalReply())
 		}
 		if got, _ := x.FilterState("authz.shadow"); got != c.state {
 			t.Errorf("%s: the filter state is %s, want %s", c.response, got, c.state)
@@ -256,13 +257,13 @@ func TestShadowMode(t *testing.T) {
 	}
 	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 ||
 		strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {
-		t.Error(got)
+		t.Errorf("log = %v, want dry-run denials of two requests and one connection", got)
 	}
 	var counted strings.Builder
 	if err := w.deps.AuthzDecisionMetrics.WritePrometheus(&counted); err != nil ||
 		strings.Count(counted.String(), "enforced") != 1 ||
 		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
-		t.Error(err, counted.String())
+		t.Errorf("metrics = %v (error: %v), want one enforced series and a dry-run denial", counted.String(), err)
 	}
 }
 
@@ -290,7 +291,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 			t.Errorf("%s: it passes", path)
 		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusUnauthorized ||
 			r.ResponseCodeDetails != responseCodeDetailsDenied {
-			t.Errorf("%s: %+v", path, r)
+			t.Errorf("%s: reply = %+v, want 401 with %v", path, r, responseCodeDetailsDenied)
 		}
 	}
 }
@@ -304,14 +305,14 @@ func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("%+v", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 	}
 	var got []string
 	for name, value := range x.Request.Fields.Lines {
 		got = append(got, name+"="+value)
 	}
 	if s := strings.Join(got, " "); s != "content-length=5 x-user=joe" {
-		t.Error(s)
+		t.Errorf(`request headers = %q, want "content-length=5 x-user=joe"`, s)
 	}
 }
 
@@ -363,11 +364,11 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
 		d.ResponseFlag != telemetry.FlagUnauthorizedExternalService ||
 		d.AuthzDecision.Policy != "shop/ask" || d.AuthzDecision.Rule != "2" {
-		t.Errorf("%+v", d)
+		t.Errorf("denial = %+v, want %v with the UAEX flag, by rule 2 of shop/ask", d, responseCodeDetailsDenied)
 	}
 	w.setResponse(`bad`)
 	if d = q.CallService(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
-		t.Errorf("%+v", d)
+		t.Errorf("CallService() = %+v, want a denial with %v", d, responseCodeDetailsError)
 	}
 	gone, leave := context.WithCancel(t.Context())
 	leave()
@@ -376,7 +377,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	}
 	w.setResponse(`{}`)
 	if d = q.CallService(t.Context()); d != nil {
-		t.Errorf("%+v", d)
+		t.Errorf("CallService() = %+v, want no denial", d)
 	}
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("the service gets to know %q", p)

@@ -83,7 +83,7 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	got := x.TakePendingLocalReply()
 	if got.Status != 418 || got.Body != "fault filter abort" || got.ResponseCodeDetails != "fault_filter_abort" ||
 		got.ResponseFlag != telemetry.FlagFaultInjected {
-		t.Errorf("%+v", got)
+		t.Errorf(`reply = %+v, want 418 "fault filter abort" with the FI flag`, got)
 	}
 	if x.Metadata.Get("envoy.filters.http.fault", "why").GetStringValue() != "test" {
 		t.Error("filter_metadata was not written")
@@ -99,7 +99,7 @@ func TestGRPCAbort(t *testing.T) {
 	got := x.TakePendingLocalReply()
 	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
 		got.Body != "mine" {
-		t.Errorf("%v %+v", a, got)
+		t.Errorf(`Request() = %v with reply %+v, want Stop, status 200, gRPC status 14 and body "mine"`, a, got)
 	}
 }
 

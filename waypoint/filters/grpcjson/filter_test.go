@@ -248,7 +248,7 @@ func FuzzCall(f *testing.F) {
 	f.Fuzz(func(t *testing.T, request string) {
 		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") &&
 			!strings.HasPrefix(got, "Raw") {
-			t.Error(got)
+			t.Errorf("response = %q, want it complete", got)
 		}
 	})
 }
@@ -282,6 +282,6 @@ func TestConfigProblemsAreReported(t *testing.T) {
 		}
 	}
 	if notes := IgnoredSettingWarnings(newTestServiceFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
-		t.Error(notes)
+		t.Errorf("IgnoredSettingWarnings() = %q, want one warning", notes)
 	}
 }

@@ -99,7 +99,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 		_, err := RunBodyFilters(x, nil, body)
 		var r *filter.Reply
 		if errors.As(err, &r) != (want != "") || r != nil && (r.ResponseCodeDetails != want || r.Status != 400) {
-			t.Errorf("%q: %v", body, err)
+			t.Errorf("body %q: error = %v, want details %q (a 400 reply unless empty)", body, err, want)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	}
 	GetFakeCallbacks(x).Body = nil
 	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {
-		t.Errorf("%v", h.All())
+		t.Errorf("response headers = %v, want exactly one", h.All())
 	}
 }
 

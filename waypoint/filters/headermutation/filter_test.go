@@ -107,7 +107,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 	x := New("GET", "/", "a: 1", "a: 2")
 	f.Request(x)
 	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: !"}) {
-		t.Errorf("%q", got)
+		t.Errorf(`request headers = %q, want only "b: !"`, got)
 	}
 	x.Response = &message.Head{}
 	f.(filter.ResponseHeaderFilter).Response(x)
@@ -121,7 +121,7 @@ func TestRemoveOnMatchDeletesMatchingHeaders(t *testing.T) {
 	x := New("POST", "/", "x-a: 1", "b: 2", "x-a: 3", "content-length: 4")
 	f.Request(x)
 	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: 2", "content-length: 4"}) {
-		t.Errorf("%q", got)
+		t.Errorf(`request headers = %q, want "b: 2" and "content-length: 4"`, got)
 	}
 }
 

@@ -71,6 +71,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	}
 	if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
 		r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {
-		t.Errorf("%v, %s", r.Cause, r.Reason)
+		t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because istiod could not fetch the JWKS",
+			r.Cause, r.Reason)
 	}
 }

@@ -63,7 +63,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	if got := fmt.Sprint(r.Status, r.Body, r.ResponseCodeDetails,
 		r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
 		`[www-authenticate Bearer realm="http://shop.example/a?b", error="invalid_token"]` {
-		t.Error(got)
+		t.Errorf(`reply = %q, want 401 "Jwt is expired" with an invalid_token challenge`, got)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 		good := w.sign(t, alg, `{"iss":"me"}`)
 		if got := runFilter(f, New("GET", "/", bearerHeader(good))); got != "" {
-			t.Errorf("%s: %s", alg, got)
+			t.Errorf("valid %s token: reply = %s, want none", alg, got)
 		}
 		for at := range 3 { // flip one bit in each segment
 			parts := strings.Split(good, ".")
@@ -127,7 +127,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 		for _, signature := range []string{"", "AA"} {
 			if got := runFilter(f,
 				New("GET", "/", bearerHeader(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
-				t.Errorf("%q: %q", alg, got)
+				t.Errorf("algorithm %q: reply = %q, want 401", alg, got)
 			}
 		}
 	}
@@ -199,7 +199,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 		}
 	}
 	if got := runFilter(f, New("GET", "/")); got != "401 Jwt is missing" {
-		t.Error(got)
+		t.Errorf(`reply without a token = %q, want "401 Jwt is missing"`, got)
 	}
 }
 
@@ -349,7 +349,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
 	if got := runFilter(f, x); got != "" {
-		t.Fatal(got)
+		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	encode := base64.StdEncoding.EncodeToString
 	for name, want := range map[string]string{
@@ -397,6 +397,6 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	}
 	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
 		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
-		t.Error(got)
+		t.Errorf(`replies = %q, want only "401 Jwks doesn't have any valid public key"`, got)
 	}
 }

@@ -22,7 +22,8 @@ func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 			t.Fatal(err)
 		}
 		if set.describeIstiodFetchFailure() != want {
-			t.Errorf("%s: %s", modulus, set.describeIstiodFetchFailure())
+			t.Errorf("modulus %s: describeIstiodFetchFailure() = %q, want %q",
+				modulus, set.describeIstiodFetchFailure(), want)
 		}
 	}
 }
@@ -39,7 +40,8 @@ func TestDetectsFakeJWKSFromNewerIstiod(t *testing.T) {
 		t.Fatal(err)
 	}
 	if set.describeIstiodFetchFailure() != "istiod could not fetch the JWKS" {
-		t.Errorf("%s", set.describeIstiodFetchFailure())
+		t.Errorf(`describeIstiodFetchFailure() = %q, want "istiod could not fetch the JWKS"`,
+			set.describeIstiodFetchFailure())
 	}
 }
 

@@ -205,7 +205,8 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			f.Request(x)
 			if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
 				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
-				t.Errorf("%v: %s", r.Cause, r.Reason)
+				t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because the waypoint could not fetch the JWKS",
+					r.Cause, r.Reason)
 			}
 			if p := s.outages.Problems(); len(p) != 1 || p[0].TrafficImpact != problems.ServesNone ||
 				!strings.Contains(p[0].Error, want) {
@@ -374,7 +375,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				GetFakeCallbacks(x).ClientAbortSignal = leaves
 				time.AfterFunc(time.Second, func() { close(leaves) })
 				if a := f.Request(x); a != filter.Abandon {
-					t.Errorf("%s: %v", requires, a)
+					t.Errorf("%s: Request() = %v, want Abandon", requires, a)
 				}
 				checkCounters(t, s.stats, want)
 				s.advanceTo(2 * time.Minute) // the fetch continues until its timeout

@@ -102,7 +102,7 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 	for range 50 {
 		wg.Go(func() {
 			if got := runFilter(f, New("GET", "/", token)); got != "" {
-				t.Error(got)
+				t.Errorf("reply to a valid token = %q, want none", got)
 			}
 		})
 	}
@@ -143,12 +143,12 @@ func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	if got := runFilter(f, New("GET", "/", token)); got != "" {
-		t.Fatal(got)
+		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	s.setBody(w.jwksJSON(t, "ES256"))
 	getJWKSFetcherFromFilter(f).latestJWKS.Load().expiresAt = time.Now()
 	if got := runFilter(f, New("GET", "/", token)); got != "401 "+statusUnknownKey.String() {
-		t.Errorf("%q", got)
+		t.Errorf("reply after the key's removal = %q, want 401 %v", got, statusUnknownKey)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
 			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
-				t.Errorf("%.10q: %q", body, got)
+				t.Errorf(`JWKS %.10q: reply = %q, want "401 Jwks remote fetch is failed"`, body, got)
 			}
 		}
 		if got := runFilter(f, New("GET", "/")); got != "" || s.requestCount.Load() != 1 {
@@ -188,7 +188,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	send := func() string { return runFilter(f, New("GET", "/", token)) }
 	if got := send(); got != "" {
-		t.Fatal(got)
+		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	r := getJWKSFetcherFromFilter(f)
 	r.latestJWKS.Load().renewAt = time.Now()
@@ -221,7 +221,7 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	s.blockResponses()
 	f = w.buildFilter(t, strings.Replace(remoteProviderJSON(""), `"5s"`, `"0.05s"`, 1), "")
 	if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
-		t.Errorf("%q", got)
+		t.Errorf(`reply = %q, want "401 Jwks remote fetch is failed"`, got)
 	}
 	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
 	x := New("GET", "/", token)
@@ -276,6 +276,6 @@ func TestUnsupportedKeysAreSkipped(t *testing.T) {
 	delete(set.Keys[1], "crv")
 	text, _ := json.Marshal(map[string]any{"keys": set.Keys})
 	if k, err := parseJWKS(text); err != nil || len(k.keys) != 2 {
-		t.Errorf("%v, %v", k, err)
+		t.Errorf("parseJWKS() = %v, %v, want two keys", k, err)
 	}
 }

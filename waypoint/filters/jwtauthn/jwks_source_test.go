@@ -60,7 +60,7 @@ func TestNewJWKSSource(t *testing.T) {
 	for _, uri := range []string{"", "keys", "/keys", "ftp://keys/", "http:///keys", "http://[keys/"} {
 		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
 			`{"http_uri":{"uri":"`+uri+`","cluster":"c"}}`)); err == nil {
-			t.Errorf("%q: %+v", uri, got)
+			t.Errorf("newJWKSSource(%q) = %+v, want an error", uri, got)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func TestTokenSegmentBase64Decoding(t *testing.T) {
 	} {
 		got, ok := decodeTokenSegment(text)
 		if ok != (want != "none") || ok && string(got) != want {
-			t.Errorf("%q: %q %t", text, got, ok)
+			t.Errorf("decodeTokenSegment(%q) = %q, %t, want %q", text, got, ok, want)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 			got += "+"
 		}
 		if got != c.want || ok != (c.want != "") {
-			t.Errorf("%s%s: %q", c.path, c.cookie, got)
+			t.Errorf("token extracted from %s%s = %q, %v, want %q", c.path, c.cookie, got, ok, c.want)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 		for range 2 { // the second request uses the cache
 			x := New("GET", "/", token)
 			if got := runFilter(f, x); got != "" {
-				t.Fatal(got)
+				t.Fatalf("reply to a valid token = %q, want none", got)
 			}
 			if got := x.Metadata.Get(metadataNamespace,
 				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
@@ -282,7 +282,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 	silent := w.buildFilter(t, w.providerJSON(t, ""), `,"strip_failure_response":true`)
 	x := New("GET", "/")
 	if got := runFilter(silent, x); got != "401 " {
-		t.Errorf("%q", got)
+		t.Errorf("reply = %q, want 401 without a body", got)
 	}
 	route, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, `{"requirement_name":"none"}`))
 	if err != nil {
@@ -291,6 +291,6 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 	x = New("GET", "/")
 	SetPerRouteConfig(x, route)
 	if got := runFilter(silent, x); got != "403 " {
-		t.Errorf("%q", got)
+		t.Errorf("reply = %q, want 403 without a body", got)
 	}
 }

@@ -81,7 +81,7 @@ func TestEachRequestIsCountedOnce(t *testing.T) {
 		}
 		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
 			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
-			t.Errorf("%+v: %q", c, got)
+			t.Errorf("%+v: reply = %q, want %v", c, got, c.want)
 		}
 		checkCounters(t, w.stats, c.want)
 	}
@@ -343,7 +343,7 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
 	if s != statusValid {
-		t.Fatal(s)
+		t.Fatalf("parseToken() status = %v, want valid", s)
 	}
 	o := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
 	if got := fmt.Sprint(o.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {

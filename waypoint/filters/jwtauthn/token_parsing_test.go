@@ -87,7 +87,7 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 	} {
 		set, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members))
 		if err != nil {
-			t.Fatalf("%s %v: %v", c.alg, c.members, err)
+			t.Fatalf("parseJWKS() for %s with %v failed: %v", c.alg, c.members, err)
 		}
 		token, _ := parseToken(sharedTestIssuer().sign(t, c.alg, `{}`))
 		if got := set.verifySignature(token); got != c.want {

@@ -144,7 +144,7 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 	r := x.TakePendingLocalReply()
 	if r.Body != "local_rate_limited" || r.ResponseCodeDetails != "local_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want local_rate_limited with the RL flag", r)
 	}
 }
 
@@ -300,7 +300,7 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 		{"match":{"prefix":"/"},"route":{"cluster":"c","rate_limits":`+rateLimitsConfig+`}}]}]}`)
 	routes, notes, err := route.Compile(rc, route.Options{})
 	if err != nil || len(notes) > 0 {
-		t.Fatal(err, notes)
+		t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	for kind, config := range map[string]string{
 		"rate_limits of the filter": descriptorsConfig + `,"rate_limits":` + rateLimitsConfig,

@@ -163,7 +163,7 @@ func TestScriptReadsStatusHeaderWithGetAtIndex(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	f.Response(x)
 	if v, _ := x.Response.Get("x-got"); v != "1 404 nil" {
-		t.Errorf("%q", v)
+		t.Errorf(`x-got = %q, want "1 404 nil"`, v)
 	}
 }
 
@@ -184,7 +184,7 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 	}
 	f.Finish(x)
 	if got := x.Metadata.Get("audit", "body").GetStringValue(); got != "/abcd" {
-		t.Errorf("%q %s", got, log)
+		t.Errorf(`body metadata = %q, want "/abcd"; log: %s`, got, log)
 	}
 }
 
@@ -205,7 +205,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	length, _ := x.Response.Get("content-length")
 	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
 		length != "4" || log.Len() > 0 {
-		t.Errorf("%+v, %q, %s", x.Response, body, log)
+		t.Errorf(`response, body, log = %+v, %q, %s, want 410 with "gone", its length, no server header and an empty `+
+			"log", x.Response, body, log)
 	}
 }
 
@@ -232,7 +233,8 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
 	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil ||
 		!strings.Contains(log.String(), `"script log: nil"`) {
-		t.Errorf("%q, %v, %s", body, err, log)
+		t.Errorf(`body, error, log = %q, %v, %s, want "ABCDEF(6)" without content-length, and "script log: nil"`,
+			body, err, log)
 	}
 }
 
@@ -290,7 +292,7 @@ func TestPerRouteScripts(t *testing.T) {
 	} {
 		c, err := NewHTTPFilterCompiler(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
-			t.Errorf("%s: %v", route, err)
+			t.Errorf("compiling %s: %v", route, err)
 			continue
 		}
 		x := filtertest.New("GET", "/")

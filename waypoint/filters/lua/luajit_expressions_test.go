@@ -28,7 +28,7 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 		}
 		want, err := strconv.Unquote(quoted)
 		if err != nil {
-			t.Fatal(line, err)
+			t.Fatalf("unquoting the result in %q: %v", line, err)
 		}
 		f, log := buildFilter(t, scriptConfig(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
 		x := filtertest.New("GET", "/")
@@ -59,7 +59,7 @@ func FuzzText(f *testing.F) {
 		x := filtertest.New("GET", "/", "a: "+a, "b: "+b)
 		lua.Request(x)
 		if reason := x.TakePendingLocalReply().Reason; strings.Contains(reason, vm.ErrInternal.Error()) {
-			t.Error(reason)
+			t.Errorf("the script caused an internal error: %v", reason)
 		}
 	})
 }

@@ -13,7 +13,7 @@ func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
 	f := MustCompile(t, mongo.NewNetworkFilterCompiler(), "envoy.filters.network.mongo_proxy",
 		ParseJSON(t, &mongov3.MongoProxy{}, `{"stat_prefix":"x","emit_dynamic_metadata":true}`))
 	if d := f.Connect(New("GET", "/").Conn); d != nil {
-		t.Errorf("%+v", d)
+		t.Errorf("Connect() = %+v, want no denial", d)
 	}
 	if n := IgnoredSettingWarnings(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
 		t.Errorf("notes %q", n)

@@ -64,7 +64,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		"baggage: userId=alice", "baggage:", "x: y", "baggage: app.name=" + strings.Repeat("x", 300),
 	} {
 		if got := find("10.0.0.2:1", headers); got != nil {
-			t.Errorf("%s: %+v", headers, got)
+			t.Errorf("peer for %q = %+v, want nil", headers, got)
 		}
 	}
 	if got := find("10.0.0.1:1", ztunnel, "x-forwarded-network: there"); got == nil || got.Workload != "cart" {

@@ -179,7 +179,7 @@ func (w *rateLimitFixture) newRequest(rateLimits string, headers ...string) *fil
 		"routes":[{"match":{"prefix":"/"},"route":{"cluster":"shop","rate_limits":`+rateLimits+`}}]}]}`)
 	routes, notes, err := route.Compile(rc, route.Options{NodeCluster: "waypoint.shop"})
 	if err != nil || len(notes) > 0 {
-		w.t.Fatal(err, notes)
+		w.t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	x := New("GET", "/", headers...)
 	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
@@ -263,10 +263,10 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
 	if r == nil || r.Status != 429 || r.Body != "slower" || r.ResponseCodeDetails != "request_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
-		t.Fatalf("%+v", r)
+		t.Fatalf(`reply = %+v, want 429 "slower" with request_rate_limited and the RL flag`, r)
 	}
 	if headers != "content-type text/x x-envoy-ratelimited true" {
-		t.Error(headers)
+		t.Errorf("reply headers = %q, want content-type text/x and x-envoy-ratelimited true", headers)
 	}
 	w.expectCounters(map[string]uint64{"over_limit": 1})
 
@@ -275,7 +275,7 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 		"enable_x_ratelimit_headers":"DRAFT_VERSION_03","stat_prefix":"mine","response_headers_to_add":[{"header":{"key":"x-why","value":"%REQ(x-user)%"}}]`),
 		w.newRequest(perUserLimits, "x-user: joe"))
 	if code, _ := r.GRPCStatus.Code(); r.Status != 503 || code != 8 {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want 503 with gRPC status 8", r)
 	}
 	if want := `content-type text/x x-ratelimit-limit 10, 100;w=3600, 10;w=1;name="per user" x-ratelimit-remaining 0 x-ratelimit-reset 0 x-why joe`; headers != want {
 		t.Errorf("headers %s\nwant    %s", headers, want)
@@ -284,7 +284,7 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 
 	if r, headers = runFilter(w.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
 		w.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
-		t.Error(headers)
+		t.Errorf("reply headers = %q, want retry-after 1 last", headers)
 	}
 	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil ||
@@ -315,14 +315,14 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 		if r == nil || r.Status != 500 || r.Body != "" || headers != "" ||
 			r.ResponseCodeDetails != "rate_limiter_error" ||
 			r.ResponseFlag != telemetry.FlagRateLimitServiceError {
-			t.Errorf("%s: %+v %s", to, r, headers)
+			t.Errorf("%s: reply = %+v %s, want an empty 500 with rate_limiter_error and the RLSE flag", to, r, headers)
 		}
 	}
 	w.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
 	if r, _ := runFilter(w.buildFilter(serviceCluster,
 		`"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want 503", r)
 	}
 	// After the service recovers, the next request calls it immediately.
 	w.service.setResponse(overLimitResponse)
@@ -338,7 +338,7 @@ func TestCallToHangingServiceTimesOut(t *testing.T) {
 	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
 		r.ResponseCodeDetails != "rate_limiter_error" {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want rate_limiter_error", r)
 	}
 }
 
@@ -350,7 +350,7 @@ func TestClientDisconnectsDuringCall(t *testing.T) {
 	GetFakeCallbacks(x).ClientAbortSignal = hang
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
 	if r, _ := runFilter(f, x); r != nil {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want none", r)
 	}
 	w.expectCounters(map[string]uint64{"error": 0})
 	GetFakeCallbacks(x).ClientAborted = true
@@ -406,7 +406,7 @@ func TestApplyOnStreamDoneCallsServiceAfterRequest(t *testing.T) {
 	w.service.mu.Lock()
 	defer w.service.mu.Unlock()
 	if d := w.service.requests[0].GetDescriptors(); len(d) != 1 || d[0].GetHitsAddend().GetValue() != 123 {
-		t.Errorf("%v", w.service.requests)
+		t.Errorf("service requests = %v, want one descriptor with 123 hits", w.service.requests)
 	}
 }
 

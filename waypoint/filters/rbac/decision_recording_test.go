@@ -91,7 +91,7 @@ func TestExtAuthzDecisionIsRecordedWhenMetricIsNil(t *testing.T) {
 	rbac.NewDenialLogger(nil).RecordRequest(x,
 		rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
 	if got := formatAuthzLogFields(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
-		t.Error(got)
+		t.Errorf(`logged decision = %q, want "shop/opa||CUSTOM|denied|it says no"`, got)
 	}
 }
 

@@ -156,12 +156,12 @@ func TestDryRunDenialIsReported(t *testing.T) {
 			singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
-		t.Errorf("%+v", x.Record.Authz)
+		t.Errorf("recorded decision = %+v, want Continue without a verdict", x.Record.Authz)
 	}
 	if got := strings.Join(l.flushLines(t),
 		"\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
-		t.Error(got)
+		t.Errorf("log = %v, want a dry-run denial of GET / by shop/no-admin rules[2]", got)
 	}
 	l.checkDecisionMetrics(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
 }
@@ -199,12 +199,12 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 	}
 	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
 	if got := formatAuthzLogFields(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {
-		t.Error(got)
+		t.Errorf("logged decision = %q, want %q", got, "none||ALLOW|denied|"+reason)
 	}
 	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
 		` policy=none reason="`+reason+
 		`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
-		t.Error(got)
+		t.Errorf(`log = %v, want one "connection denied" line with the reason %q and the hint about TCP`, got, reason)
 	}
 }
 
@@ -226,7 +226,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 			explained++
 		}
 		if x.Record.Authz.Reason() == "" || x.Record.Authz.Policy != "shop/no-admin" {
-			t.Fatalf("%+v", x.Record.Authz)
+			t.Fatalf("recorded decision = %+v, want policy shop/no-admin with a reason", x.Record.Authz)
 		}
 	}
 	x := New("POST", "/")
@@ -238,7 +238,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 
 	lines := l.flushLines(t)
 	if len(lines) != 2 || !strings.Contains(lines[0], fmt.Sprint("times=", flood+1)) {
-		t.Errorf("%q", lines)
+		t.Errorf("log = %q, want two lines, the first with times=%v", lines, flood+1)
 	}
 	if !strings.Contains(lines[len(lines)-1], "policy=none") {
 		t.Error("the other policy's denial is not in the log")

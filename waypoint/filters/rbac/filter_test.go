@@ -81,7 +81,7 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	r := x.TakePendingLocalReply()
 	if r.Status != 403 || r.Body != "RBAC: access denied" ||
 		r.ResponseCodeDetails != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf(`reply = %+v, want 403 "RBAC: access denied" with policy none and no response flag`, r)
 	}
 	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
 		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
@@ -101,7 +101,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	}
 	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails !=
 		"rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
 		t.Errorf("policy %q", x.Record.Policy)
@@ -544,7 +544,7 @@ func TestDelayDenyPostponesConnectionClose(t *testing.T) {
 	f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
 	if d := f.Connect(New("GET", "/").Conn); d == nil || d.CloseDelay != 500*time.Millisecond {
-		t.Errorf("%+v", d)
+		t.Errorf("Connect() = %+v, want a denial with a delay of 500ms", d)
 	}
 }
 

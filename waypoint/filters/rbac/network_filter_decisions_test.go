@@ -218,7 +218,8 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 			}
 			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal ||
 				l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
-				t.Errorf("%s: %s %v", c.what, line, err)
+				t.Errorf("%s: audit log = %s (error: %v), want principal %q, source %q and shadow = %v",
+					c.what, line, err, c.principal, c.log, i == 0)
 			}
 			if l.Line.Destination != "10.96.0.10:80" {
 				t.Errorf("%s: destination %q", c.what, l.Line.Destination)
@@ -227,7 +228,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		for line := range strings.Lines(log.String()) {
 			var l struct{ Source string }
 			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Source != c.loggedSource {
-				t.Errorf("%s: %s %v", c.what, line, err)
+				t.Errorf("%s: denial log = %s (error: %v), want source %q", c.what, line, err, c.loggedSource)
 			}
 		}
 		if n := strings.Count(log.String(), "\n"); n != 2 {

@@ -30,7 +30,7 @@ func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 					`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+
 						`],"principals":[{"any":true}]}}}}`))
 			if got := f.(filter.FilterThatReadsSNI).ReadsServerName(); got != want {
-				t.Errorf("%s %s: %v", field, permission, got)
+				t.Errorf("%s %s: ReadsServerName() = %v, want %v", field, permission, got, want)
 			}
 		}
 	}

@@ -112,7 +112,7 @@ func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 	f.ReportTCPSession(&r, filter.SessionClosed)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 5")
 	if f.ReportInterval() != 0 {
-		t.Error(f.ReportInterval())
+		t.Errorf("ReportInterval() = %v, want 0", f.ReportInterval())
 	}
 }
 

@@ -114,7 +114,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	f.Finish(x)
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil || !strings.Contains(b.String(), `path="/s/m"} 2`) {
-		t.Errorf("(%v)\n%s", err, b.String())
+		t.Errorf("WritePrometheus() = %v, want a count of 2 for path=\"/s/m\" in:\n%s", err, b.String())
 	}
 }
 

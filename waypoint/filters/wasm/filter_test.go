@@ -40,7 +40,7 @@ func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 		check := func(kind string, f any, err error) {
 			t.Helper()
 			if (err == nil) != c.open {
-				t.Errorf("%s %v: %v", kind, c.plugin, err)
+				t.Errorf("%s %v: error = %v, want fail open = %v", kind, c.plugin, err, c.open)
 				return
 			}
 			msg := ""

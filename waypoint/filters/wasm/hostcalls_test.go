@@ -74,7 +74,7 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 			t.Fatalf("%s: the request goes on", name)
 		}
 		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
-			t.Errorf("%s: %+v", name, r)
+			t.Errorf(`%s: reply = %+v, want 503 for "too many host calls"`, name, r)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestLineBreakInHostIsRejected(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	minimalPlugin(t, "hosta\r\nb", bytecodeCallingHostFunc(addHeaderImportIndex, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
 	if x.Request.Authority != "shop.example" {
-		t.Errorf("%q", x.Request.Authority)
+		t.Errorf("authority = %q, want shop.example unchanged", x.Request.Authority)
 	}
 }
 

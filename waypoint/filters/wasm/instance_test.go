@@ -142,7 +142,7 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
 	if r := x.TakePendingLocalReply(); r.Status != 503 {
-		t.Errorf("%+v", r)
+		t.Errorf("reply = %+v, want 503", r)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestSharedQueueIsBounded(t *testing.T) {
 	in := lockSoleInstance(t, f)
 	defer in.unlock()
 	if got := registerQueue(in, []uint64{0, 0, 8}); got != statusOK {
-		t.Fatal(got)
+		t.Fatalf("registerQueue() = %v, want statusOK", got)
 	}
 	for range maxSharedDataBytes / entryOverheadBytes {
 		if enqueueSharedQueue(in, []uint64{1, 0, 0}) != statusOK {
@@ -224,12 +224,12 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	in.currentStream = nil
 	in.unlock()
 	if got := <-received; got != "hello" {
-		t.Errorf("%q", got)
+		t.Errorf(`first chunk = %q, want "hello"`, got)
 	}
 	from <- " again"
 	close(from)
 	if got := <-received; got != " AGAIN" { // the plugin sees only the last chunk
-		t.Errorf("%q", got)
+		t.Errorf(`second chunk = %q, want " AGAIN"`, got)
 	}
 	<-received
 }
@@ -287,7 +287,7 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 	select {
 	case got := <-received:
 		if got != "hello" {
-			t.Errorf("%q", got)
+			t.Errorf(`body = %q, want "hello"`, got)
 		}
 	case <-time.After(20 * time.Second):
 		t.Error("the answer is held for ever")

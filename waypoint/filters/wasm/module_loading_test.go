@@ -151,7 +151,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	waits := fetching.awaitedResource
 	if !waits.DelaysConfigActivation || waits.IsDoneLoading() {
-		t.Errorf("%+v", waits)
+		t.Errorf("awaited resource = %+v, want it still loading and delaying the config", waits)
 	}
 	close(open)
 	eventually(t, "the new version", waits.IsDoneLoading)

@@ -130,7 +130,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	}
 	if r := x.TakePendingLocalReply(); r.Status != 403 || r.Body != "no\n" ||
 		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
-		t.Errorf("%+v", r)
+		t.Errorf(`reply = %+v, want 403 "no" with two x-by headers`, r)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestPluginAddsTrailer(t *testing.T) {
 	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Response(x)
 	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "hello" {
-		t.Errorf("%q", got)
+		t.Errorf(`body = %q, want "hello"`, got)
 	}
 	trailers := filtertest.GetFakeCallbacks(x).BodySource.Trailer()
 	if trailers == nil {
@@ -243,7 +243,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 			t.Errorf("%s: another request's answer has not been seen", do)
 		}
 		if !strings.Contains(log.String(), want) {
-			t.Errorf("%s: %s", do, log)
+			t.Errorf("%s: log = %s, want it to contain %q", do, log, want)
 		}
 		f.plugin.lastErrorLogUnix.Store(0)
 	}

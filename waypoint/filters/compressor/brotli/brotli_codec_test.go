@@ -36,7 +36,7 @@ func TestWriterFlushAndReset(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(brotli.NewReader(&b)); string(got) != "hello world" || err != nil {
-			t.Errorf("%q (%v)", got, err)
+			t.Errorf(`decompressed body = %q (%v), want "hello world"`, got, err)
 		}
 	}
 }

@@ -232,7 +232,7 @@ func TestGarbageDoesNotCountAgainstBudget(t *testing.T) {
 		`local s = "" for i = 1, 2e5 do s = s .. "x" end`,
 	} {
 		if _, err := evaluateLuaSource(New(&fixedBudget{limit: 1 << 20}), time.Minute, source); err != nil {
-			t.Errorf("%s: %v", source, err)
+			t.Errorf("evaluating %q: %v", source, err)
 		}
 	}
 }
@@ -258,7 +258,7 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 		s := New(budget)
 		before := heapInUse()
 		if _, err := evaluateLuaSource(s, time.Minute, `all = {} for i = 1, 2e4 do all[i] = `+object+` end`); err != nil {
-			t.Fatal(object, err)
+			t.Fatalf("evaluating %q: %v", object, err)
 		}
 		if heap := heapInUse() - before; budget.reserved < heap || budget.reserved > 3*heap {
 			t.Errorf("%s: reserved %d bytes for a heap of %d", object, budget.reserved, heap)

@@ -156,7 +156,7 @@ func TestFetchFromRegistry(t *testing.T) {
 		got, err := fetchModule(ModuleSource{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
 		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
 			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%s: %q, %v", image, got, err)
+			t.Errorf("fetchModule(%q) = %q, %v, want error %q (the module if empty)", image, got, err, c.want)
 		}
 	}
 }

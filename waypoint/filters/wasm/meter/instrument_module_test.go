@@ -68,7 +68,7 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 		0x20, 1, 0x20, 0, 0x6a, 0x21, 1, 0x20, 0, 0x41, 1, 0x6b, 0x22, 0, 0x0d, 0, opEnd, 0x20, 1)
 	for _, x := range []uint64{1, 10, 1000} {
 		if got, err := runModule(t, mustInstrument(t, sum), x, 1); err != nil || got != x*(x+1)/2 {
-			t.Errorf("%d: %d, %v", x, got, err)
+			t.Errorf("runModule(sum, %d) = %d, %v, want %v", x, got, err, x*(x+1)/2)
 		}
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3); err == nil ||
@@ -98,7 +98,7 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 		began := time.Now()
 		if _, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10); err == nil ||
 			!strings.Contains(err.Error(), "unreachable") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`%s: runModule() error = %v, want an "unreachable" trap`, name, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {
 			t.Errorf("%s took %v", name, took)
@@ -118,7 +118,7 @@ func TestUnsupportedModulesAreRejected(t *testing.T) {
 		"unsupported instruction 0x12": buildModule(0x12, 0, 0x20, 0),
 	} {
 		if _, err := Instrument(wasm); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v", want, err)
+			t.Errorf("Instrument() error = %v, want it to contain %q", err, want)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func FuzzMeter(f *testing.F) {
 			return
 		}
 		if _, err := r.CompileModule(ctx, out); err != nil {
-			t.Errorf("%x: %v", wasm, err)
+			t.Errorf("compiling the instrumented form of %x: %v", wasm, err)
 		}
 	})
 }
