@@ -66,6 +66,6 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 func TestNonASCIIRegexMatchDoesNotAllocate(t *testing.T) {
 	p := mustRegex(t, "[^/]+")
 	if n := testing.AllocsPerRun(100, func() { p.Match("café") }); n != 0 || !p.Match("café") {
-		t.Errorf("%v allocations; it matches: %v", n, p.Match("café"))
+		t.Errorf(`Match("café") = %v with %v allocations, want true with none`, p.Match("café"), n)
 	}
 }

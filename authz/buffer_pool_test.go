@@ -47,7 +47,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 			}
 			for k := range f.Len() {
 				if !f.Index(k).IsZero() {
-					t.Errorf("%T.%s[%d] is left: %v", kept, name, k, f.Index(k))
+					t.Errorf("pooled %T.%s[%d] = %v, want it cleared", kept, name, k, f.Index(k))
 				}
 			}
 		}
@@ -69,7 +69,7 @@ func TestOversizedBuffersAreNotPooled(t *testing.T) {
 		want := capacity == maxPooledBufferCapacity
 		if kept := [3]bool{len(c.multiValueBuffer) == 0, len(values.values) == 0,
 			len(joined.joinedValues) == 0}; kept != [3]bool{want, want, want} {
-			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", capacity, kept)
+			t.Errorf("capacity %d: cache, lines and joined lines pooled = %v, want all %v", capacity, kept, want)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func TestLogRuleDoesNotAllowUnknownSourceIP(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := set.Decide(&Request{}); d.Allowed {
-		t.Errorf("an address that is not known was let pass: %+v", d)
+		t.Errorf("Decide() with an unknown source IP = %+v, want denied", d)
 	}
 	if d := set.Decide(&Request{SourceIP: netip.MustParseAddr("10.1.1.1")}); !d.Allowed || d.Policy != "log" {
 		t.Errorf(`Decide() = %+v, want allowed by policy "log"`, d)

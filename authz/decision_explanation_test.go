@@ -141,14 +141,14 @@ func TestExplainReportsClosestPolicy(t *testing.T) {
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("0", row.first), policyWithClauses("1", row.second))
 		if got := s.Explain(requestWithHeaders()).Nearest; got != row.want {
-			t.Errorf("%s: Explain says %d", row.name, got)
+			t.Errorf("%s: Explain().Nearest = %d, want %v", row.name, got, row.want)
 		}
 		if got := s.Why(requestWithHeaders(), 100).Policy.Policy; got != fmt.Sprint(row.want) {
-			t.Errorf("%s: Why says %s", row.name, got)
+			t.Errorf("%s: Why() names policy %s, want %v", row.name, got, row.want)
 		}
 	}
 	if got := mustCompileSet(Allow, policyWithClauses("p", a)).Explain(requestWithHeaders()).Nearest; got != 0 {
-		t.Errorf("the only policy: Explain says %d", got)
+		t.Errorf("Explain().Nearest with one policy = the only policy: Explain says %d, want 0", got)
 	}
 }
 

@@ -427,7 +427,7 @@ func TestCompileErrors(t *testing.T) {
 	}
 	empty := &MetadataIs{Path: []string{"a"}, Value: &ValueListHas{(*ValueString)(nil)}}
 	if _, err := Compile(Allow, []Policy{{"p", ok, []Clause{empty}}}); err == nil {
-		t.Error("a test that is nil compiles")
+		t.Error("Compile() with a nil clause succeeded, want an error")
 	}
 	if _, err := Compile(Log+1, nil); err == nil {
 		t.Error("an unknown action compiles")
@@ -438,7 +438,7 @@ func TestNilPolicySetAllowsRequests(t *testing.T) {
 	var s *PolicySet
 	want := Decision{Allowed: true}
 	if d := s.Decide(&Request{}); d != want || s.Len() != 0 || s.Action() != Allow {
-		t.Errorf("a nil set says %+v", d)
+		t.Errorf("Decide() on a nil set = a nil set says %+v, want %+v", d, want)
 	}
 	if x := s.Explain(&Request{}); !reflect.DeepEqual(x, Explanation{Decision: want, Nearest: -1}) {
 		t.Errorf("a nil set explains %+v", x)

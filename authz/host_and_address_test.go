@@ -145,7 +145,8 @@ func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 			s := mustCompileSet(c.action, policies...)
 			r := &Request{HTTP: true, Method: "GET", Path: "/"}
 			if got := s.Decide(r).Allowed; got != c.allowedAnonymous {
-				t.Errorf("%v %s, %d policies: nobody allowed %v", c.action, s.Explain(r), n, got)
+				t.Errorf("%v %s, %d policies: anonymous client allowed = %v, want %v",
+					c.action, s.Explain(r), n, got, c.allowedAnonymous)
 			}
 			r.PeerUnknown = true
 			if got := s.Decide(r).Allowed; got != c.allowedUnknown {

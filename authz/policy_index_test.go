@@ -457,7 +457,7 @@ func FuzzIndexedIsPlain(f *testing.F) {
 				t.Errorf("the index and the linear search disagree: %v", problem)
 			}
 			if d, x := s.Decide(r), s.Explain(r); d != x.Decision {
-				t.Errorf("Decide says %+v, Explain %+v", d, x.Decision)
+				t.Errorf("Decide() = %+v, want the decision of Explain(), %+v", d, x.Decision)
 			}
 		}
 	})

@@ -304,8 +304,8 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 			limit = 200
 		}
 		if a.count > limit {
-			t.Errorf("%s: of %d policies so many were tried that they asked %d times for values, more than %d", s.name,
-				n, a.count, limit)
+			t.Errorf("%s: Decide() with %d policies read %d attribute values, want at most %d",
+				s.name, n, a.count, limit)
 		}
 		if n := testing.AllocsPerRun(20, func() { set.Decide(r) }); n != 0 && !raceEnabled {
 			t.Errorf("%s: %v allocations", s.name, n)

@@ -21,7 +21,7 @@ func FuzzParseSource(f *testing.F) {
 		s, ok := ParseSource(name)
 		if !ok {
 			if !s.IsZero() {
-				t.Errorf("%q is refused, and gives %+v", name, s)
+				t.Errorf("ParseSource(%q) = %+v, false, want a zero Source", name, s)
 			}
 			return
 		}
@@ -30,7 +30,7 @@ func FuzzParseSource(f *testing.F) {
 			again = "istio-ext-authz-" + s.Provider + "-" + again
 		}
 		if got, ok := ParseSource(again); !ok || got != s {
-			t.Errorf("%q gives %+v, which is written %q, which gives %+v %t", name, s, again, got, ok)
+			t.Errorf("ParseSource(%q) = %+v, %t, want %+v, as parsed from %q", again, got, ok, s, name)
 		}
 	})
 }

@@ -89,7 +89,7 @@ func TestRegexOfMaxLengthCompiles(t *testing.T) {
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
 	if singleClausePolicyAllows(Deny, clause, 1, &Request{HTTP: true, Authority: host}) ||
 		!singleClausePolicyAllows(Deny, clause, 1, &Request{HTTP: true}) {
-		t.Error("it does not deny its host alone")
+		t.Error("the regex does not select exactly its host, want only that host denied")
 	}
 }
 
@@ -136,7 +136,7 @@ func TestRegexCompilesToExpectedGlob(t *testing.T) {
 		}
 	}
 	if got, ok := regexToGlobs("(a"); ok {
-		t.Errorf("what is no expression is read as %v", got)
+		t.Errorf(`regexToGlobs("(a") = what is no expression is read as %v, true, want false`, got)
 	}
 }
 

@@ -54,8 +54,8 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 					singleClausePolicyAllows(Allow, &Not{clause}, n, r),
 				}
 				if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
-					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed but for it: %v, want %v", c.request,
-						clause, c.pattern, n, got, want)
+					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed by exception = %v, want %v",
+						c.request, clause, c.pattern, n, got, want)
 				}
 			}
 		}
@@ -165,7 +165,8 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 				singleClausePolicyAllows(Allow, &Not{c.clause}, n, r),
 			}
 			if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
-				t.Errorf("%+v, %d policies: denied, allowed, allowed but for it: %v, want %v", c.clause, n, got, want)
+				t.Errorf("%+v, %d policies: denied, allowed, allowed by exception = %v, want %v",
+					c.clause, n, got, want)
 			}
 		}
 	}

@@ -60,7 +60,7 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 			if mentionsProvider := strings.Contains(formatted,
 				"extension provider"); mentionsProvider != strings.Contains(want, "provider") ||
 				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
-				t.Errorf("%s: %q, and the explanation says %q", method, formatted, want)
+				t.Errorf("%s: explanation = %q, want it to agree with %q", method, formatted, want)
 			}
 		}
 	}
@@ -150,10 +150,12 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	s := mustCompileSet(Allow, policyWithClauses("a", newHeaderEqualsOneClause("a")), policyWithClauses("b", many),
 		policyWithClauses("c", newHeaderEqualsOneClause("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
-		t.Errorf("it goes on after a policy that is too large: %+v", w)
+		t.Errorf("Why() = it goes on after a policy that is too large: %+v, want it to stop after the oversized "+
+			"policy, with Looked 1 and Spent 2", w)
 	}
 	if w := s.Why(requestWithHeaders(), minIndexedOrOperands+2); w.Looked != 1 {
-		t.Errorf("what is spent on one policy is left for the next: %+v", w)
+		t.Errorf("Why() = what is spent on one policy is left for the next: %+v, want the budget shared between "+
+			"policies, with Looked 1", w)
 	}
 	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
 		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {

@@ -226,7 +226,7 @@ func FuzzRegex(f *testing.F) {
 		}
 		want := regexp.MustCompile(`\A(?:` + latin1ToUTF8(expr) + `)\z`).MatchString(latin1ToUTF8(v))
 		if got := p.Match(v); got != want {
-			t.Errorf("%q on %q: %v, regexp says %v", expr, v, got, want)
+			t.Errorf("pattern %q: Match(%q) = %v, want %v, as regexp returns", expr, v, got, want)
 		}
 	})
 }
@@ -255,7 +255,7 @@ func FuzzParseInt64(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		want, err := strconv.ParseInt(strings.Trim(s, " \t\n\v\f\r"), 10, 64)
 		if got, ok := parseInt64(s); ok != (err == nil) || ok && got != want {
-			t.Errorf("%q: %d, %v; strconv says %d, %v", s, got, ok, want, err)
+			t.Errorf("parseInt64(%q) = %d, %v, want %d, %v, as strconv returns", s, got, ok, want, err)
 		}
 	})
 }
@@ -300,7 +300,7 @@ func TestGlobMatchingAgreesWithRegexpPackage(t *testing.T) {
 				matched++
 			}
 			if got := p.Match(v); got != want {
-				t.Fatalf("%q on %q: %v, regexp says %v", expr, v, got, want)
+				t.Fatalf("pattern %q: Match(%q) = %v, want %v, as regexp returns", expr, v, got, want)
 			}
 		}
 	}

@@ -17,8 +17,7 @@ func releaseArtifact(t *testing.T, name string) (file, version string) {
 	t.Helper()
 	releaseDir, version := os.Getenv("RELEASE"), os.Getenv("RELEASE_VERSION")
 	if releaseDir == "" || version == "" {
-		t.Fatal("RELEASE has to be a folder that this command has written, and RELEASE_VERSION its version: run " +
-			"`make release`")
+		t.Fatal("RELEASE and RELEASE_VERSION must name a built release and its version; run make release")
 	}
 	return filepath.Join(releaseDir, strings.ReplaceAll(name, "VERSION", version)), version
 }

@@ -51,7 +51,8 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 				script := "PATH=" + filepath.Join(root, "usr/bin") + ":$PATH; waypoint __complete authz ''"
 				if got := mustRun(t, "bash", "-c", script); !strings.Contains(got, "check\t") ||
 					!strings.Contains(got, "lint\t") {
-					t.Errorf("after `waypoint authz` come %s", got)
+					t.Errorf("completions of \"waypoint authz\" = after `waypoint authz` come %s, want check and lint",
+						got)
 				}
 			}
 			if text := string(readFile(t, filepath.Join(root,

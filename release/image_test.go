@@ -139,7 +139,7 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	}
 	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" ||
 		m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
-		t.Errorf("Helm does not know %+v", m)
+		t.Errorf("manifest = Helm does not know %+v, want Helm's media types", m)
 	}
 	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
 		t.Error("the artifact has another chart")

@@ -24,7 +24,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	screen, _, _ := strings.Cut(string(page), "## Performance")
 	for _, want := range []string{"```\nmake demo\n```", "\nmake build "} {
 		if !strings.Contains(screen, want) {
-			t.Fatalf("the page does not say %q", want)
+			t.Fatalf("the README does not contain the page does not say %q", want)
 		}
 	}
 	clone := t.TempDir() + "/gowaypoint"
@@ -56,7 +56,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	}
 	_ = demo.Wait() // make exits because of the signal
 	if text := demoOutput.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
-		t.Errorf("it ends with\n%s", text)
+		t.Errorf("the demo's output has a panic or an error:\nit ends with\n%s", text)
 	}
 	if out, err := runInDir(t, clone, nil, "make", "build"); err != nil {
 		t.Fatalf("make build failed: %v\n%v", err, out)

@@ -166,7 +166,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	select {
 	case <-left:
 	case <-time.After(testutil.WaitLimit):
-		t.Error("the backend does not learn that the client left")
+		t.Error("the backend's connection is still open after the client closed, want it closed")
 	}
 }
 
@@ -273,7 +273,7 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if !strings.Contains(string(b), fmt.Sprintf("GET /hello/%d\n", i)) {
-			t.Fatalf("answer %d: %q", i, b)
+			t.Fatalf("response %d = %q, want the echo of GET /hello/%v", i, b, i)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		})
 		want := `destination_workload="told",destination_workload_namespace="far",destination_principal="spiffe://cluster.local/ns/default/sa/helloworld",destination_app="told",destination_version="v9",`
 		if got := strings.Contains(b.String(), want); got != propagate {
-			t.Errorf("asked: %v\n%s", propagate, b.String())
+			t.Errorf("metrics contain %q = %v, want %v:\n%s", want, got, propagate, b.String())
 		}
 	}
 }

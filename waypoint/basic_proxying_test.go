@@ -156,7 +156,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 		seen[body[:17]] = true
 	}
 	if len(seen) != 2 {
-		t.Errorf("both versions answer: %v", seen)
+		t.Errorf("responding versions = both versions answer: %v, want both", seen)
 	}
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
 		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 ||
@@ -174,7 +174,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 		t.Errorf("no route: %d", status)
 	}
 	if status, _ := doRequest(t, c, "POST", "http://helloworld:5000/nowhere", ""); status != 403 {
-		t.Errorf("policy comes before routes: %d", status)
+		t.Errorf("POST to a path without a route = policy comes before routes: %d, want 403 from the policy", status)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	// The reset follows the 200 so closely that the client may see either one.
 	if conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr); err == nil {
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
-			t.Error("the greeting came through")
+			t.Error("Read() on a denied session returned data, want an error")
 		}
 	}
 	if n := p.tunnelCount.Load(); n != 0 {
@@ -495,6 +495,6 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 			t.Errorf("the session ended with %v", err)
 		}
 	case <-time.After(testutil.WaitLimit):
-		t.Error("the session goes on although nobody may have it")
+		t.Error("the session is still open after the policy change, want it reset")
 	}
 }

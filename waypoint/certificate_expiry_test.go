@@ -38,7 +38,8 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	})
 	// Readiness ends a tenth of the lifetime before the certificate expires.
 	if ready.After(end.Add(-time.Second / 2)) {
-		t.Errorf("the pod was ready %s before clients began to refuse it", end.Sub(ready))
+		t.Errorf("the pod was ready until the pod was ready %s before clients began to refuse it before the "+
+			"certificate expired, want at least 500ms", end.Sub(ready))
 	}
 	m.server.Problems().LogChanges()
 	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {
@@ -47,7 +48,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 		}
 	}
 	if m.findMetricLine("waypoint_certificate_end_timestamp_seconds") == "" {
-		t.Error("no metric tells when the certificate ends")
+		t.Error("waypoint_certificate_end_timestamp_seconds is missing from the metrics")
 	}
 	replace(time.Hour)
 	testutil.Eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })

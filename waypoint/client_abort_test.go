@@ -205,7 +205,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	}
 	wg.Wait()
 	if good.Load() == 0 {
-		t.Error("nothing was tried")
+		t.Error("no request succeeded, want at least one")
 	}
 	for _, c := range clients {
 		c.conn.Close(nil)

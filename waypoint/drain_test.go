@@ -64,7 +64,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		return nil
 	})
 	if d := time.Since(began); d > time.Second {
-		t.Errorf("GOAWAY came after %v", d)
+		t.Errorf("GOAWAY arrived after GOAWAY came after %v, want at most 1s", d)
 	}
 	if m.server.Ready() == nil {
 		t.Error("still ready")
@@ -115,7 +115,7 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello", ""); s != 200 {
-		t.Errorf("as soon as it is ready: %d", s)
+		t.Errorf("GET status right after readiness = as soon as it is ready: %d, want 200", s)
 	}
 }
 

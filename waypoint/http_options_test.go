@@ -135,7 +135,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
-		t.Errorf("a head of 75 KiB: %d", status)
+		t.Errorf("status with 75 KiB of response headers = a head of 75 KiB: %d, want 200", status)
 	}
 	for _, limit := range []struct {
 		fields uint32
@@ -179,7 +179,7 @@ func TestSlowRequestGets408(t *testing.T) {
 				t.Fatalf("response = %s (error: %v), want 408 with connection: close", head, err)
 			}
 			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
-				t.Errorf("the answer goes on with %q, %v", body, err)
+				t.Errorf(`body = the answer goes on with %q, %v, want the prefix "request "`, body, err)
 			}
 		})
 	}
@@ -233,7 +233,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	case err := <-ended:
 		t.Errorf("the client's connection ends first: %v", err)
 	case <-time.After(20 * time.Second):
-		t.Error("the connection to the endpoint stays")
+		t.Error("the idle upstream connection is still open after 20s, want it closed")
 	}
 	select {
 	case err := <-ended:
@@ -241,7 +241,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 			t.Errorf("after %v: %v", time.Since(begin), err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("the client's connection stays")
+		t.Error("the idle client connection is still open after 20s, want it closed")
 	}
 }
 
@@ -296,7 +296,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 			t.Errorf("the copy is %q", got)
 		}
 	case <-time.After(testutil.WaitLimit):
-		t.Fatal("nothing is copied")
+		t.Fatal("timed out waiting for the mirrored request")
 	}
 	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(bytePatternReader{}, 16<<20))
 	testutil.NoError(t, err)

@@ -117,7 +117,8 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 			}, h.HttpFilters...)
 		}))
 		if s, body := get(t, m); s != 500 || !strings.Contains(body, "does not support the configuration") {
-			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
+			t.Errorf("response with an unknown filter = a chain with a filter that is not there must refuse: %d %q, "+
+				"want 500 for unsupported configuration", s, body)
 		}
 		found := false
 		for _, r := range m.server.UnsupportedConfigReport().FailClosedResources {
@@ -125,7 +126,8 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 				strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
-			t.Errorf("the census does not name it: %v", m.server.UnsupportedConfigReport().FailClosedResources)
+			t.Errorf("fail-closed resources = the census does not name it: %v, want the invalid one listed",
+				m.server.UnsupportedConfigReport().FailClosedResources)
 		}
 		healthy(t, m)
 	})
@@ -262,7 +264,7 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	conn := m.startChunkedUpload(t)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
-		t.Errorf("it gets %q", b)
+		t.Errorf("the client received it gets %q, want no response", b)
 	}
 }
 
@@ -278,7 +280,8 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 		!strings.HasPrefix(body,
 			"upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 				"remote connection failure") {
-		t.Errorf("nobody there: %d %q", s, body)
+		t.Errorf("response without endpoints listening = nobody there: %d %q, want 503 for a connection failure",
+			s, body)
 	}
 
 	var broken atomic.Int64
@@ -308,7 +311,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	})
 	for range 20 {
 		if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 200 {
-			t.Fatalf("with a dead endpoint beside it: %d %q", s, body)
+			t.Fatalf("response with one dead endpoint = with a dead endpoint beside it: %d %q, want 200", s, body)
 		}
 	}
 }
@@ -331,7 +334,7 @@ func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if b, err := io.ReadAll(resp.Body); err == nil {
-		t.Errorf("%q passed for a whole answer", b)
+		t.Errorf("ReadAll() of a truncated body = %q passed for a whole answer, nil, want an error", b)
 	}
 }
 
@@ -384,7 +387,7 @@ func TestClientResetCancelsUpstream(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(testutil.WaitLimit):
-		t.Error("the backend goes on working for nobody")
+		t.Error("the backend's request is still running after the client's reset, want it canceled")
 	}
 }
 

@@ -52,6 +52,7 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m.server.RecheckActiveStreams()
 	close(pushed)
 	if status := <-allowed; status != http.StatusOK {
-		t.Errorf("a push that has nothing against it ends a request with %d", status)
+		t.Errorf("status after a harmless push = a push that has nothing against it ends a request with %d, want 200",
+			status)
 	}
 }

@@ -183,7 +183,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 		case <-time.After(timeout / 10):
 			fmt.Fprint(conn, "a") // keep the headers trickling in
 		case <-deadline:
-			t.Fatal("it goes on for ever")
+			t.Fatal("the request is still open after 30s, want a 408")
 		}
 	}
 }

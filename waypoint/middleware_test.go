@@ -76,7 +76,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/refused")) })
 			for i, o := range deniedStreams {
 				if _, err := o.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
-					t.Errorf("request %d ends as if it were whole: %v", i, err)
+					t.Errorf("request %d: Read() = %v, want a reset", i, err)
 				}
 			}
 			before := bytes.Load()

@@ -100,15 +100,16 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 					})
 				})
 				if s := get(); (s == 200) == denies || a.checkCount.Load() == 0 {
-					t.Errorf("%d, and the service was asked %d times", s, a.checkCount.Load())
+					t.Errorf("status = %d after %d checks, want denied = %v and at least one check",
+						s, a.checkCount.Load(), denies)
 				}
 				if denies {
 					return
 				}
 				m.pushConfigAndWait(t, func() { m.editListener(listener, withDenyPolicyForPath(t, "/elsewhere")) })
 				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
-					t.Errorf("after another push %d; asked %d times about %d tunnels", s,
-						a.checkCount.Load(), tunnels.Load())
+					t.Errorf("after another push: status = %d with %d checks and %d tunnels, want 200, 1 and 1",
+						s, a.checkCount.Load(), tunnels.Load())
 				}
 			})
 		}

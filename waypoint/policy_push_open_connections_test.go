@@ -205,10 +205,11 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 		select {
 		case err := <-ended:
 			if err == nil || err == io.EOF {
-				t.Errorf("%s ends as if it were whole: %v", kind, err)
+				t.Errorf("%s ended with %v, want a reset", kind, err)
 			}
 		case <-time.After(10 * time.Second):
-			t.Errorf("%s goes on under a policy that denies it", kind)
+			t.Errorf("%s goes on under a policy that denies it is still open 10s after a policy denied it, want a "+
+				"reset", kind)
 		}
 	}
 	for _, o := range allowed {
@@ -264,7 +265,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 					_ = resp.Body.Close()
 					t.Errorf("%s: GET = %s, want an error", version, resp.Status)
 				} else if took := time.Since(began); took > h.Timeout/2 {
-					t.Errorf("%s: the client hears of it after %v: %v", version, took, err)
+					t.Errorf("%s: the request failed after %v with %v, want within %v", version, took, err, h.Timeout/2)
 				}
 			}
 			if n := served.Load() - before; n > 0 {
@@ -367,7 +368,7 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	for range 3 { // there is no route to the pod
 		if conn, err := client.openTunnel(tcpServiceAddr); err == nil {
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
-				t.Fatal("somebody answers")
+				t.Fatal("Read() returned data, want an error")
 			}
 		}
 	}

@@ -67,7 +67,7 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 			if i := bytes.Index(buf[:have], []byte("\r\n\r\n")); end < 0 && i >= 0 {
 				end = i + 4
 				if !bytes.HasPrefix(buf, []byte("HTTP/1.1 200 ")) {
-					t.Errorf("answer: %q", buf[:have])
+					t.Errorf("response = answer: %q, want 200", buf[:have])
 					return
 				}
 			}

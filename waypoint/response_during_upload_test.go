@@ -56,10 +56,10 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil || errors.Is(err, io.EOF) {
-			t.Error("a broken answer passes for a whole one")
+			t.Error("a truncated response ended cleanly, want an error")
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("the client waits for the rest of a broken answer")
+		t.Error("the client is still reading an invalid response after 10s, want an error")
 		conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)
 	}
 }
@@ -170,7 +170,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 				}
 				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 				if err != nil {
-					t.Error("no answer:", err)
+					t.Errorf("ReadResponse() failed: %v", err)
 					return
 				}
 				_, err = io.Copy(io.Discard, resp.Body)

@@ -112,7 +112,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			return errors.New("they are not there")
 		})
 		if !strings.Contains(b.String(), `istio_build{component="proxy",tag="1.31.0"} 1`) {
-			t.Error("istio_build does not tell the version of the node")
+			t.Error("istio_build lacks the node's version 1.31.0")
 		}
 		for _, want := range []string{`response_code="200"`, `response_code="403"`} {
 			found := false
@@ -195,7 +195,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			}
 			if want := map[any]string{"200": "tunnel_wait policy pool_wait connect first_byte body",
 				"403": "policy"}[tags["http.status_code"]]; strings.Join(hops, " ") != want {
-				t.Errorf("where the time of a %v went: %s", tags["http.status_code"], hops)
+				t.Errorf("phases in the span of a %v = %s, want %v", tags["http.status_code"], hops, want)
 			}
 			authz := fmt.Sprint(tags["authz.policy"], "|", tags["authz.rule"], "|", tags["authz.reason"])
 			want := map[any]string{

@@ -152,7 +152,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		}
 		line, _ := r.ReadString('\n') // fails on a reset
 		if passes != (line == "220 who are you?\n") {
-			t.Errorf("%s: the server said %q", name, line)
+			t.Errorf("%s: greeting = %q, want allowed = %v", name, line, passes)
 		}
 		_ = conn.Close()
 	}

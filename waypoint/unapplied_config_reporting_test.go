@@ -78,7 +78,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	if line := m.findMetricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
 		httpFilterChainName +
 		`",serves="nobody"}`); line == "" {
-		t.Error("no metric tells")
+		t.Error("waypoint_config_behind_seconds has no series for the unapplied filter chain")
 	}
 	testutil.Eventually(t, "the log names it once", func() error {
 		if n := strings.Count(log.String(), "the affected requests fail closed"); n != 1 {
@@ -107,10 +107,10 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpFilterChainName +
 		`",serves="last_good"}`
 	if line := m.findMetricLine(series); line == "" {
-		t.Error("no metric tells")
+		t.Errorf("the metrics lack %v", series)
 	}
 	if line := m.findMetricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 1") {
-		t.Errorf("the metric says %q", line)
+		t.Errorf("metric = the metric says %q, want the value 1", line)
 	}
 
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -180,7 +180,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	})
 	testutil.Eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {
-		t.Errorf("%d after it has come", s)
+		t.Errorf("GET status after the extension config arrived = %d after it has come, want 200", s)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("does not come")) })
 	testutil.Eventually(t, "the timeout", warm)

@@ -208,7 +208,7 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	}
 	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
 	if _, err := r.ReadByte(); err == nil || err == io.EOF {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the plaintext session ended with it ended with %v, want a reset", err)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	}
 	stop()
 	if n := fooled.Load(); n > 0 {
-		t.Errorf("%d requests went to an impostor", n)
+		t.Errorf("%d requests went to an impostor requests reached a server with the wrong SAN, want 0", n)
 	}
 }
 

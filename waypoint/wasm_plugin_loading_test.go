@@ -161,7 +161,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 			return
 		}
 	}
-	t.Error("the plugin does not come")
+	t.Error("timed out waiting for the plugin to become active")
 }
 
 // TestPullSecretIsRedacted verifies that the image pull secret in a Wasm

@@ -82,7 +82,8 @@ func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 		}
 		for at, n := range slots {
 			if n > c.maxPerSlot {
-				t.Errorf("%s: %d of %d clients come in one slot of %d ms (%d)", name, n, clients, c.slotMillis, at)
+				t.Errorf("%s: %d of %d clients reconnect in the %d ms slot %d, want at most %v",
+					name, n, clients, c.slotMillis, at, c.maxPerSlot)
 			}
 		}
 	}
@@ -136,7 +137,7 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 
 	m.connect()
 	if got := m.takePendingXDSRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
-		t.Fatalf("%d names are told", len(got.GetInitialResourceVersions()))
+		t.Fatalf("the request has %d names are told initial versions, want none", len(got.GetInitialResourceVersions()))
 	}
 	u := m.receiveResponse(clusterResponse(n - 2))
 	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {

@@ -29,7 +29,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			}
 			p := f.Get(n)
 			if len(*p) != n {
-				t.Fatalf("asked for %d bytes, got %d", n, len(*p))
+				t.Fatalf("Get(%d) returned %d bytes, want %v", n, len(*p), n)
 			}
 			(*p)[0], (*p)[n-1] = byte(i), byte(i)
 			parts = append(parts, p)
@@ -47,7 +47,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 	}
 	f.releaseIdleBlocks()
 	if len(f.offHeapBlocks.blocks) > 0 {
-		t.Error("blocks are kept by a connection that is quiet")
+		t.Error("an idle pool holds blocks, want none")
 	}
 	if p := f.Get(largeBlockSize + 1); len(*p) != largeBlockSize+1 {
 		t.Error("a part larger than a block")

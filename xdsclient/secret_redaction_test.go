@@ -18,7 +18,7 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.sanitizeResource = func(typeURL string, value []byte) []byte {
 		if typeURL != TypeCluster {
-			t.Errorf("asked about %s", typeURL)
+			t.Errorf("redaction ran for asked about %s, want only clusters", typeURL)
 		}
 		text, _, _ := strings.Cut(string(value), "secret")
 		return []byte(text)
@@ -47,6 +47,6 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	m.finishResponse([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})
 	if failed := m.rejectedEntries(TypeCluster); len(failed) != 1 ||
 		string(failed[0].Failure.Resource.Value) != "bad " {
-		t.Errorf("what was rejected is kept as %+v", failed)
+		t.Errorf("rejected entries = what was rejected is kept as %+v, want one with the secret redacted", failed)
 	}
 }

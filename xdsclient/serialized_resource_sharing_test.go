@@ -73,7 +73,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {
-			t.Errorf("version %d is not what came", i)
+			t.Errorf("version version %d is not what came differs from the received bytes", i)
 		}
 	}
 	// If less than half of the original allocation is still in use, the whole
@@ -83,7 +83,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) ||
 		&res.Fields[0][0] == &last.lastAcceptedResource.Fields[0][0] ||
 		res.backingArrayOfFields.sizeBytes != len(rest) {
-		t.Error("what has gone is kept by what has stayed")
+		t.Error("the new version shares the old backing array or has other contents, want an exact copy")
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
 		!versions[0].equalsBytes(want[0]) {

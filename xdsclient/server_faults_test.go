@@ -213,7 +213,8 @@ func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 		t.Errorf("status %+v", s)
 	}
 	if s.BytesSent > responses*100/2 {
-		t.Errorf("%d bytes were sent: the server's window is not full, so this test shows nothing", s.BytesSent)
+		t.Errorf("sent %d bytes were sent: the server's window is not full, so this test shows nothing bytes, want "+
+			"the server's full window to have blocked the client", s.BytesSent)
 	}
 }
 

@@ -24,7 +24,7 @@ func FuzzDecodeResponse(f *testing.F) {
 		want, got := &discoveryv3.DeltaDiscoveryResponse{}, &discoveryv3.DeltaDiscoveryResponse{}
 		wantErr, err := proto.Unmarshal(raw, want), decodeResponse(bytes.Clone(raw[:len(raw)/2]), raw[len(raw)/2:], got)
 		if (err == nil) != (wantErr == nil) {
-			t.Fatalf("%v, proto says %v", err, wantErr)
+			t.Fatalf("decodeResponse() = %v, want protobuf's %v", err, wantErr)
 		}
 		if err == nil && !proto.Equal(want, got) {
 			t.Errorf("%v, proto has %v", got, want)

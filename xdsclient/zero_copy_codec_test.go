@@ -85,7 +85,7 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		k := random.IntN(len(raw) + 1) // split the input into two buffers
 		wantErr, err := proto.Unmarshal(raw, want), decodeResponse(raw[:k], raw[k:], got)
 		if (err == nil) != (wantErr == nil) {
-			t.Fatalf("%x: %v, proto says %v", raw[:min(len(raw), 100)], err, wantErr)
+			t.Fatalf("decodeResponse(%x) = %v, want protobuf's %v", raw[:min(len(raw), 100)], err, wantErr)
 		}
 		if err != nil {
 			continue

@@ -22,7 +22,7 @@ func TestRunReportsFailingCase(t *testing.T) {
 	self.Env = append(os.Environ(), "AUTHZTEST_FAILS=1")
 	out, err := self.CombinedOutput()
 	if err == nil {
-		t.Error("it passed")
+		t.Error("the test run passed, want it to fail")
 	}
 	for _, want := range []string{
 		"--- FAIL: TestRunReportsFailingCase/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts",

@@ -133,7 +133,7 @@ func TestIdentityFromCertificate(t *testing.T) {
 			t.Errorf("%s for %v: %d, want %d; log %s", c.policy, c.uris, got, c.want, text)
 		}
 		if got == 403 && body != "RBAC: access denied\n" {
-			t.Errorf("the client is told %q", body)
+			t.Errorf(`body of the 403 = the client is told %q, want "RBAC: access denied"`, body)
 		}
 	}
 }

@@ -151,7 +151,7 @@ func TestAddressesSeenByPolicies(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c.connected == "" && got.Destination.Port() != 0 {
-			t.Errorf("%s: port %d of an address that is not known", c.desc, got.Destination.Port())
+			t.Errorf("%s: destination port = %d, want 0 for an unknown address", c.desc, got.Destination.Port())
 		}
 		text := func(valid bool, s string) string {
 			if !valid {

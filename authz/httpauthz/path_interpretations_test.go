@@ -60,7 +60,7 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 			}
 			if code, _ := serveRequestTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
 				target); code != http.StatusOK {
-				t.Errorf("%s gets %d where nothing denies it", target, code)
+				t.Errorf("GET %s with an unrelated DENY policy = %d, want 200", target, code)
 			}
 		}
 	}

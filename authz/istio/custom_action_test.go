@@ -170,7 +170,7 @@ func TestProviderNameValidation(t *testing.T) {
 				t.Fatal(err)
 			}
 			if called := rules.Custom[0].Bad == ""; called != (ok || v == V127) {
-				t.Errorf("%s in %s: asked %v", name, v, called)
+				t.Errorf("provider %s in %s: usable = %v, want %v", name, v, called, !called)
 			}
 		}
 	}
@@ -219,7 +219,7 @@ func TestChainReportsCustomActionProvider(t *testing.T) {
 				called = v.Custom.Policy
 			}
 			if v.Allowed != c.allowed || called != c.called || v.Policy != c.policy {
-				t.Errorf("%+v: allowed %v, asked %q, policy %q", c, v.Allowed, called, v.Policy)
+				t.Errorf("allowed, provider, policy = %v, %q, %q, want %+v", v.Allowed, called, v.Policy, c)
 			}
 		}
 	}

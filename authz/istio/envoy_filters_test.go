@@ -38,7 +38,7 @@ func TestFiltersMarshalDeterministically(t *testing.T) {
 	first := packed()
 	for range 10 {
 		if !bytes.Equal(packed(), first) {
-			t.Fatal("they differ")
+			t.Fatal("two marshalings of the filters differ, want identical bytes")
 		}
 	}
 }

@@ -90,7 +90,7 @@ func TestReportsWhichProxyTypesEnforcePolicy(t *testing.T) {
 			t.Errorf("%s:\n%swant %s", fields, got, want)
 		}
 		if e.Policy != (Object{"security.istio.io", "AuthorizationPolicy", "shop", "p"}) {
-			t.Errorf("the answer is about %#v", e.Policy)
+			t.Errorf("analyzed policy = the answer is about %#v, want shop/p", e.Policy)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if filter, skipped := a.HTTPFilter() != nil, len(a.Skipped) == 1; filter == tcp || skipped != tcp {
-			t.Errorf("TCP %v: there is a filter: %v; skipped: %v", tcp, filter, a.Skipped)
+			t.Errorf("TCP %v: has a filter = %v, skipped = %v, want a filter only for HTTP", tcp, filter, a.Skipped)
 		}
 	}
 }

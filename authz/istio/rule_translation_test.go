@@ -127,7 +127,7 @@ func TestNullRuleDoesNotAllow(t *testing.T) {
 	target := helloworldTarget
 	target.Unvalidated = true
 	if mustCompileChain(t, target, p).Decide(&authz.Request{HTTP: true}).Allowed {
-		t.Error("it allows")
+		t.Error("a null rule allowed the request, want it denied")
 	}
 }
 

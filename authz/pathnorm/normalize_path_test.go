@@ -111,7 +111,7 @@ func FuzzNormalizeTwice(f *testing.F) {
 		for _, mode := range []Options{Base, MergeSlashes, DecodeAndMergeSlashes} {
 			got, _, ok := Normalize(in, mode)
 			if ok && in != "" && in != "*" && got[0] != '/' && in[0] != '?' {
-				t.Errorf("%q became %q, which is no path", in, got)
+				t.Errorf("Normalize(%q) = %q, want a path that starts with a slash", in, got)
 			}
 			if !ok || strings.ContainsAny(got, "%;") {
 				continue

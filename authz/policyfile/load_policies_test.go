@@ -125,7 +125,7 @@ func TestLoadFilesAndDirectories(t *testing.T) {
 		t.Error("a device was read")
 	}
 	if _, err := policyfile.Load(); err == nil {
-		t.Error("no path at all")
+		t.Error("Load() without paths succeeded, want an error")
 	}
 }
 

@@ -38,7 +38,7 @@ func TestFromHTTP(t *testing.T) {
 		t.Fatal(err)
 	}
 	if f.Shadow != nil {
-		t.Error("there is a shadow set without shadow rules")
+		t.Error("FromHTTP() without shadow rules returned a shadow set, want nil")
 	}
 	d := f.Enforced.Decide(&authz.Request{HTTP: true, Method: "GET"})
 	want := authz.Decision{
@@ -112,7 +112,8 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	newer := &httpv3.RBACPerRoute{}
 	newer.ProtoReflect().SetUnknown(unknownFieldBytes)
 	if err := errorOnlyIfFilterIsNil(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
-		t.Errorf("an override with a field that is not known: %v", err)
+		t.Errorf("FromHTTPPerRoute() = an override with a field that is not known: %v, want an unknown field error",
+			err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
@@ -157,7 +158,7 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 		}
 	}
 	if _, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
-		t.Errorf("the HTTP filter takes header rules: %v", err)
+		t.Errorf("FromHTTP() with header rules failed: the HTTP filter takes header rules: %v", err)
 	}
 }
 

@@ -55,7 +55,7 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 			out.WriteString(formatFilterSettings(f))
 		case strings.HasPrefix(b.heading, "request:"):
 			if f == nil {
-				t.Fatalf("%s comes after an error", b.heading)
+				t.Fatalf("section %s comes after an error follows a config that failed to compile", b.heading)
 			}
 			out.WriteString("=> " + indentLines(formatFilterOutcome(t, f, parseRequest(t, b.body)), "   ")[3:])
 		}
@@ -201,7 +201,7 @@ func formatDecision(t *testing.T, set *authz.PolicySet, r *authz.Request) string
 	t.Helper()
 	d, x := set.Decide(r), set.Explain(r)
 	if d != x.Decision {
-		t.Errorf("Decide says %+v, Explain %+v", d, x.Decision)
+		t.Errorf("Decide() = %+v, want the decision of Explain(), %+v", d, x.Decision)
 	}
 	s := x.String()
 	if d.Details != "" {

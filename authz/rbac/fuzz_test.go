@@ -65,7 +65,7 @@ func FuzzCompile(f *testing.F) {
 		for _, set := range []*authz.PolicySet{filter.Enforced, filter.Shadow} {
 			d, x := set.Decide(r), set.Explain(r)
 			if d != x.Decision {
-				t.Fatalf("Decide says %+v, Explain %+v", d, x.Decision)
+				t.Fatalf("Decide() = %+v, want the decision of Explain(), %+v", d, x.Decision)
 			}
 			if d.Allowed != (d.Details == "") || strings.ContainsAny(d.Details, " \t\r\n\v\f") {
 				t.Fatalf("details %q of %+v", d.Details, d)

@@ -66,8 +66,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				}
 				plain := set.Decide(p.toAuthzRequest())
 				if plain.Allowed != pass || plain.Policy != name {
-					t.Fatalf("seed %d: %+v: the tree says %v by %q, the rules %+v\n%s", seed, p, pass, name, plain,
-						prototext.Format(m))
+					t.Fatalf("seed %d: %+v: Decide() = %+v, want allowed = %v by %q, as the tree decides\n%s",
+						seed, p, plain, pass, name, prototext.Format(m))
 				}
 				if pass {
 					allowed++
@@ -76,8 +76,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				}
 			}
 			if d.Allowed && !all {
-				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy,
-					prototext.Format(m))
+				t.Fatalf("seed %d: %+v: allowed by %q, want denied because one interpretation is denied\n%s",
+					seed, u, d.Policy, prototext.Format(m))
 			}
 			if len(u.expandToUnambiguousRequests()) > 1 {
 				if d.Allowed {

@@ -84,7 +84,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			case wasErr == nil && err == nil && reflect.DeepEqual(was, is):
 				if ignoredRBACProtoFields[v.clearedFieldName] == "" &&
 					conditionallyIgnoredRBACFields[v.clearedFieldName] == "" {
-					t.Errorf("%s is set in a fixture that means the same without it:\n%v", v.clearedFieldName, m)
+					t.Errorf("clearing %s has no effect on this fixture, want a change:\n%v", v.clearedFieldName, m)
 				}
 			case wasErr == nil:
 				translated[v.clearedFieldName] = true
@@ -110,7 +110,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			name := string(field.FullName())
 			fields++
 			if !translated[name] && !rejected[name] && ignoredRBACProtoFields[name] == "" {
-				t.Errorf("%s: no fixture shows that it is translated, or refused by name", name)
+				t.Errorf("no fixture shows that %s: no fixture shows that it is translated, or refused by name is "+
+					"translated or rejected by name", name)
 			}
 			of := field
 			if field.IsMap() {

@@ -40,7 +40,7 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 		}
 		slices.Sort(got)
 		if s := strings.Join(got, " "); s != strings.TrimSpace(want) {
-			t.Errorf("%s has messages in %q, passesFastUnknownFieldCheck knows of %q",
+			t.Errorf("message fields of %s = %q, want those that passesFastUnknownFieldCheck visits, %q",
 				m.ProtoReflect().Descriptor().Name(), s, want)
 		}
 	}
@@ -58,7 +58,7 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 			{"or_ids": {"ids": [{"filter_state": {"key": "k", "string_match": {"prefix": "x"}}}, {"url_path": {"path": {"suffix": "a"}}}]}},
 			{"not_id": {"header": {"name": "x", "string_match": {"contains": "GET"}}}}, {"any": true}]}}]}}}`)
 	if !passesFastUnknownFieldCheck(rules) || !isValidProtoWithoutReflection(rules) {
-		t.Fatal("passesFastUnknownFieldCheck gives up at what istiod writes")
+		t.Fatal("the fast validation path rejected rules from istiod, want them accepted")
 	}
 	for name, invalid := range map[string]*rbacv3.RBAC{
 		"action": {Action: 77}, "policy": {Policies: map[string]*rbacv3.Policy{"p": nil}},

@@ -68,7 +68,7 @@ func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names [
 		}
 		if h.Typeflag == tar.TypeLink {
 			if _, ok := files[h.Linkname]; !ok {
-				t.Errorf("%s links to %s, which does not come before it", h.Name, h.Linkname)
+				t.Errorf("%s links to %s, want the target earlier in the archive", h.Name, h.Linkname)
 			}
 		}
 		files[h.Name], names = tarFile{h, data}, append(names, h.Name)
@@ -81,7 +81,7 @@ func resolveBlob(t *testing.T, files map[string]tarFile, d ociDescriptor, mediaT
 	t.Helper()
 	f, ok := files[blobPath(d.Digest)]
 	if !ok {
-		t.Fatalf("there is no blob %s", d.Digest)
+		t.Fatalf("blob there is no blob %s is missing from the image", d.Digest)
 	}
 	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+sha256Hex(f.data) {
 		t.Fatalf("the blob of %+v has %d bytes of digest %s", d, len(f.data), sha256Hex(f.data))
@@ -128,7 +128,7 @@ func TestImageContents(t *testing.T) {
 			}
 			raw, again := readFile(t, first), readFile(t, second)
 			if !bytes.Equal(raw, again) {
-				t.Error("two runs give different bytes")
+				t.Error("two builds of the image differ, want identical bytes")
 			}
 
 			files, names := readTarArchive(t, raw)
@@ -244,7 +244,7 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	} {
 		f, ok := files[name]
 		if !ok {
-			t.Errorf("there is no %s", name)
+			t.Errorf("there is no %s is missing from the layer", name)
 			continue
 		}
 		h := f.header
@@ -258,7 +258,7 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	}
 	if !strings.Contains(string(files["etc/passwd"].data), "istio-proxy:x:1337:1337:") ||
 		!strings.Contains(string(files["etc/group"].data), "istio-proxy:x:1337:") {
-		t.Error("nobody is called istio-proxy")
+		t.Error("etc/passwd or etc/group lacks istio-proxy with ID 1337")
 	}
 }
 

@@ -20,7 +20,8 @@ func TestCompromisedRootsAreRemoved(t *testing.T) {
 	kept, removed := removeCompromisedRoots(slices.Concat(good, newRootPEM(t, "AAA Certificate Services"), other,
 		newRootPEM(t, "emSign ECC Root CA - G3")))
 	if !bytes.Equal(kept, slices.Concat(good, other)) || !slices.Equal(removed, compromisedRoots) {
-		t.Errorf("left out %q, kept %s", removed, kept)
+		t.Errorf("removeCompromisedRoots() removed %q and kept %s, want only %q removed",
+			removed, kept, compromisedRoots)
 	}
 	commented := append([]byte("# comments stay\n"), good...)
 	if kept, removed := removeCompromisedRoots(commented); !bytes.Equal(kept, commented) || removed != nil {

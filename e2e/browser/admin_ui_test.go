@@ -31,7 +31,7 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 	t.Helper()
 	binary := os.Getenv("WAYPOINT_BINARY")
 	if binary == "" {
-		t.Fatal("WAYPOINT_BINARY names no waypoint to be looked at: make e2e does")
+		t.Fatal("WAYPOINT_BINARY is not set; run make e2e")
 	}
 	cmd := exec.Command(binary, append([]string{"demo", "--listen", "127.0.0.1:0"}, flags...)...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // the demo keeps its log file
@@ -61,7 +61,7 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 			return d
 		}
 	}
-	t.Fatal("the demo has not told its addresses", lines.Err())
+	t.Fatalf("the demo's output ended before it listed its addresses: %v", lines.Err())
 	return d
 }
 

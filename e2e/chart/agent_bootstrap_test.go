@@ -79,7 +79,7 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	}
 	b, err := bootstrap.Load(o)
 	if err != nil {
-		t.Fatalf("our agent does not take the pod: %v", err)
+		t.Fatalf("bootstrap.Load() for the rendered pod failed: our agent does not take the pod: %v", err)
 	}
 	return b
 }
@@ -102,7 +102,7 @@ func findVolume(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 			return v
 		}
 	}
-	t.Fatalf("there is no volume %s", name)
+	t.Fatalf("the pod has no volume there is no volume %s", name)
 	return corev1.Volume{}
 }
 
@@ -159,7 +159,7 @@ func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 			return
 		}
 	}
-	t.Error("there is no PROXY_CONFIG")
+	t.Error("the container has no PROXY_CONFIG variable")
 }
 
 // TestHelmValuesAppearInAgentConfig verifies that the chart's mesh, drain and

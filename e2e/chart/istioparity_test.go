@@ -60,7 +60,8 @@ func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 		text = strings.ReplaceAll(text, r[0], r[1])
 	}
 	if strings.Contains(text, "<no value>") || strings.Contains(text, "<nil>") {
-		t.Fatalf("Istio's rendered template takes values that are not filled in here:\n%s", text)
+		t.Fatalf("Istio's rendered template has missing values:\nIstio's rendered template takes values that are not "+
+			"filled in here:\n%s", text)
 	}
 	var manifests []string
 	for _, m := range strings.Split(text, "\n---\n") {

@@ -110,8 +110,8 @@ func checkObjectsConsistent(t *testing.T, o ChartObjects) {
 			down := h.Spec.Behavior.ScaleDown.Policies
 			for _, p := range down {
 				if int64(p.PeriodSeconds) < *d.Spec.Template.Spec.TerminationGracePeriodSeconds {
-					t.Errorf("%s: a pod may go every %d s, before the one before it has drained (%d s)", key,
-						p.PeriodSeconds, *d.Spec.Template.Spec.TerminationGracePeriodSeconds)
+					t.Errorf("%s: scale-down period = %ds, want at least the grace period of %ds",
+						key, p.PeriodSeconds, *d.Spec.Template.Spec.TerminationGracePeriodSeconds)
 				}
 			}
 		}
@@ -265,7 +265,7 @@ waypoints:
 // contain the chart's JSON unchanged.
 func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.ConfigMaps) != 0 {
-		t.Errorf("not asked for: %v", o.ConfigMaps)
+		t.Errorf("ConfigMaps with default values = not asked for: %v, want none", o.ConfigMaps)
 	}
 	_, o := mustRender(t,
 		`dashboards: {enabled: true, namespace: monitoring, labels: {team: mesh}, annotations: {grafana_folder: Istio}}`)
@@ -290,7 +290,7 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 // loads that file into Prometheus.
 func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
-		t.Errorf("not asked for: %v", o.PrometheusRules)
+		t.Errorf("PrometheusRules with default values = not asked for: %v, want none", o.PrometheusRules)
 	}
 	_, o := mustRender(t, `prometheusRule: {enabled: true, namespace: monitoring, labels: {release: prometheus}}`)
 	r := o.PrometheusRules["monitoring/demo-gowaypoint"]

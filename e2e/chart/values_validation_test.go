@@ -152,7 +152,7 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 				t.Fatalf("accepted:\n%s", strings.Join(r.Manifests, "\n"))
 			}
 			if !strings.Contains(err.Error(), tc.want) {
-				t.Errorf("the error does not say %q:\n%v", tc.want, err)
+				t.Errorf("rendering error = %v, want it to contain %q", err, tc.want)
 			}
 		})
 	}
@@ -201,7 +201,7 @@ func TestSchemaIsStrict(t *testing.T) {
 			properties, _ := v["properties"].(map[string]any)
 			for key, value := range properties {
 				if value != false && v["additionalProperties"] != false {
-					t.Errorf("%s has %s and takes unknown keys", path, key)
+					t.Errorf("schema %s has %s and accepts unknown keys, want additionalProperties: false", path, key)
 				}
 			}
 			for k, x := range v {

@@ -136,7 +136,7 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					h, ok := handlers.Load(name)
 					if !ok {
-						t.Errorf("%s is asked too early", name)
+						t.Errorf("%s is asked too early received a request before its handler was set", name)
 						return
 					}
 					h.(http.Handler).ServeHTTP(w, r)
@@ -246,7 +246,7 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
-			t.Errorf("%s answers %d", authority, resp.StatusCode)
+			t.Errorf("GET %s = %d, want 200", authority, resp.StatusCode)
 		}
 	}
 }

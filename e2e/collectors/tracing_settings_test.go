@@ -92,7 +92,7 @@ func TestTelemetryTracingSettings(t *testing.T) {
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
-			t.Fatalf("%s answers %s", name, resp.Status)
+			t.Fatalf("GET %s = %s, want 200", name, resp.Status)
 		}
 		return resp.Header, id
 	}
@@ -136,7 +136,7 @@ func TestTelemetryTracingSettings(t *testing.T) {
 	// span of "default", and would have arrived no later.
 	for _, s := range c.allSpans() {
 		if s.TraceID() == silent || s.TraceID() == never {
-			t.Errorf("a span that was not asked for: %s", s.Name())
+			t.Errorf("got span %q, want none for an untraced request", s.Name())
 		}
 	}
 }

@@ -107,11 +107,11 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
 		default:
-			t.Fatalf("%q says nothing in %q", line, block)
+			t.Fatalf("unknown line %q in case %q", line, block)
 		}
 	}
 	if r.wantReason == "" || r.subject() == "" {
-		t.Fatalf("%q has no reason, or nothing that it is about", block)
+		t.Fatalf("case %q has no reason, or nothing that it is about lacks a reason or a subject", block)
 	}
 	return r
 }

@@ -44,7 +44,7 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	if len(files) == 0 {
-		t.Fatal("there is no table")
+		t.Fatal("found no testdata/*.txt files, want at least one")
 	}
 	keys := httptest.NewServer(http.NotFoundHandler()) // a JWKS endpoint that always returns 404
 	t.Cleanup(keys.Close)

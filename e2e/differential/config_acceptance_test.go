@@ -71,7 +71,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 		_, ours := s.Compile()
 		accepted, reason := envoyAccepts(t, s)
 		if (ours == nil) != (want == rejectedByNeither) || accepted != (want != rejectedByBoth) {
-			t.Errorf("%s: envoy takes it: %v (%s); authz: %v", permission, accepted, reason, ours)
+			t.Errorf("%s: Envoy accepts = %v (%s), authz error = %v, want %v", permission, accepted, reason, ours, want)
 		}
 	}
 }

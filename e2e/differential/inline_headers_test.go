@@ -70,9 +70,8 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			}
 			if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want ||
 				authz.OneLine(name) != want {
-				t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name,
-					outcome.Allowed, want,
-					authz.OneLine(name))
+				t.Errorf("%s: inline in Envoy = %v and in authz = %v, want %v",
+					name, outcome.Allowed, authz.OneLine(name), want)
 			}
 		})
 	if err != nil {

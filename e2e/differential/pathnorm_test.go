@@ -53,15 +53,15 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 				case reason == "":
 					seen++
 					if !ok {
-						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.RequestTarget,
-							reply.DiffRequestAttributes(view))
+						t.Errorf("pathnorm rejected %q, want it accepted as by Envoy: %s",
+							q.Request.RequestTarget, reply.DiffRequestAttributes(view))
 					} else if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
 						t.Errorf("target %q: Envoy and pathnorm disagree: %s", q.Request.RequestTarget, mismatch)
 					}
 				case strings.Contains(reason, "path_normalization_failed"):
 					rejected[reason]++
 					if ok {
-						t.Errorf("%q: envoy cannot normalise it, pathnorm says %q", q.Request.RequestTarget, view.Path)
+						t.Errorf("Normalize(%q) = %q, want it rejected as by Envoy", q.Request.RequestTarget, view.Path)
 					}
 				default: // rejected by the parser in every mode
 					rejected[reason]++
@@ -72,7 +72,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 			}
 			t.Logf("%d paths seen alike; refused: %v", seen, rejected)
 			if seen < 2000 {
-				t.Errorf("only %d paths came to the filters", seen)
+				t.Errorf("only %d paths came to the filters paths reached the filters, want at least 2000", seen)
 			}
 		})
 	}

@@ -52,7 +52,7 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 			envoy := envoyOutcome(t, s, conn, request)
 			view, _ := request.ToAuthzRequest(conn, 0)
 			if ours, err := compiled.Decide(view, true); err != nil || ours != envoy {
-				t.Errorf("%s on %q: envoy says %+v, authz %+v, %v", expr, v, envoy, ours, err)
+				t.Errorf("%s on %q: Decide() = %+v, %v, want Envoy's %+v", expr, v, ours, err, envoy)
 			}
 		}
 	}

@@ -165,7 +165,8 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 				break
 			}
 			if status != 403 || time.Since(start) > testutil.WaitLimit {
-				t.Fatalf("change %d: %s is still answered with %d", change, now, status)
+				t.Fatalf("change %d: GET %s = %d, want 403 until the change applies within the time limit",
+					change, now, status)
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -186,7 +187,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		}
 	}
 	if n := requests.Load(); n < 500 {
-		t.Errorf("only %d requests: that is no steady load", n)
+		t.Errorf("sent only %d requests: that is no steady load requests during the changes, want at least 500", n)
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)

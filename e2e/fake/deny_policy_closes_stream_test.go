@@ -61,9 +61,9 @@ spec:
 	select {
 	case how := <-ended:
 		if how != "7" && how != "reset" {
-			t.Errorf("it ended with %q", how)
+			t.Errorf("the stream ended with it ended with %q, want gRPC status 7 or a reset", how)
 		}
 	case <-time.After(time.Minute):
-		t.Error("it goes on")
+		t.Error("the stream is still open after a minute, want it closed")
 	}
 }

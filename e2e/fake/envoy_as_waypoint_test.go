@@ -31,7 +31,7 @@ const fixtureFilterEnvVar = "ON_ENVOY"
 // That process also checks preflight; see runFixtureWithPreflight.
 func TestFixturesOnEnvoy(t *testing.T) {
 	if isTestingRealEnvoy() {
-		t.Fatal("this test starts itself")
+		t.Fatal("this test sets up Envoy mode itself; run it without that mode")
 	}
 	if _, err := envoy.Binary(t.Context()); err != nil { // download while the network is available
 		t.Fatal(err)

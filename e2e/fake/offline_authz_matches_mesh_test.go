@@ -76,15 +76,15 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: proxyPathTestPodIP(i), Port: 8080,
 				}
 				if got := ztunnelAllows(attached, &connection); got != reached {
-					t.Errorf("way-%d: a ztunnel lets the waypoint in: %v, the library %v\nsent: %v", i, got,
-						reached, attached)
+					t.Errorf("way-%d: ztunnel allows the waypoint = %v, but the library predicts %v\npolicies: %v",
+						i, got, reached, attached)
 				}
 			}
 		}
 	}
 	for _, word := range []string{"waypoint ALLOW", "waypoint DENY", "ztunnel ALLOW", "ztunnel DENY"} {
 		if decisionCounts[word] < 15 {
-			t.Errorf("%v: the test says little", decisionCounts)
+			t.Errorf("decision counts = %v: the test says little, want at least 15 of each", decisionCounts)
 		}
 	}
 }

@@ -300,7 +300,7 @@ spec:
 		t.Errorf("echo-v2: %v", two)
 	}
 	if s, ok := by("istio_request_bytes_count", "echo-v1"); ok {
-		t.Errorf("a metric that is switched off: %v", s)
+		t.Errorf("found the disabled metric a metric that is switched off: %v, want no series", s)
 	}
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("the other service has lost its metric")

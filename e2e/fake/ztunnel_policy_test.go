@@ -89,7 +89,8 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		}
 	}
 	if matched < len(policies) {
-		t.Errorf("%d connections were matched: the test says little", matched)
+		t.Errorf("%d connections were matched: the test says little connections matched, want at least %v",
+			matched, len(policies))
 	}
 }
 

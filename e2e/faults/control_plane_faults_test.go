@@ -66,7 +66,7 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
 		recoveryTimeout).statusCodeOrFailure != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryTimeout+machineLoadMonitor.maxDelaySince(began) {
-			t.Fatal("a service without a pod goes on answering")
+			t.Fatal("a Service without endpoints still responds successfully, want an error")
 		}
 	}
 	applyTimeout := recoveryTimeout
@@ -146,7 +146,7 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 			return all
 		}
 		if time.Since(began) > certRenewalTime+recoveryTimeout+machineLoadMonitor.maxDelaySince(began) {
-			t.Error("no new certificate comes")
+			t.Error("timed out waiting for a renewed certificate")
 			return all
 		}
 	}

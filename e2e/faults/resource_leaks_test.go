@@ -105,7 +105,8 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 			break
 		}
 		if time.Since(began) > 3*recoveryTimeout {
-			t.Errorf("%d descriptors are left of %d before", now.fileDescriptors, baseline.fileDescriptors)
+			t.Errorf("%d file descriptors are open, want at most the initial %d",
+				now.fileDescriptors, baseline.fileDescriptors)
 			break
 		}
 	}
@@ -127,11 +128,12 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 				more = append(more, fmt.Sprintf("%d more:\n%s", n, where))
 			}
 		}
-		t.Errorf("%d goroutines are left of %d before:\n%s", now.goroutines, baseline.goroutines,
-			strings.Join(more, "\n"))
+		t.Errorf("%d goroutines are running, want at most the initial %d:\n%s",
+			now.goroutines, baseline.goroutines, strings.Join(more, "\n"))
 	}
 	if now.fileDescriptors > baseline.fileDescriptors {
-		t.Errorf("%d descriptors are left of %d before", now.fileDescriptors, baseline.fileDescriptors)
+		t.Errorf("%d file descriptors are open, want at most the initial %d",
+			now.fileDescriptors, baseline.fileDescriptors)
 	}
 	if now.memoryBytes > baseline.memoryBytes+maxMemoryGrowthBytes {
 		t.Errorf("%d KiB are in use, %d were before", now.memoryBytes>>10, baseline.memoryBytes>>10)

@@ -215,7 +215,7 @@ func checkIstiodRejections(
 	}
 	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.policyCorpus))
 	if accepted < 300 {
-		t.Error("that is too few to say anything")
+		t.Errorf("istiod accepted %v policies, want at least 300", accepted)
 	}
 }
 

@@ -124,6 +124,6 @@ func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 			strings.Join(l.failures[:min(n, 5)], "\n"))
 	}
 	if rate < float64(l.requestsPerSecond)/4 {
-		t.Errorf("%.0f requests/s were sent, %d/s were asked for", rate, l.requestsPerSecond)
+		t.Errorf("sent %.0f requests/s, want at least a quarter of %d/s", rate, l.requestsPerSecond)
 	}
 }

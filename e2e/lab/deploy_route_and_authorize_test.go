@@ -85,7 +85,7 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 		t.Errorf("exec of a command that fails: %v", err)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
-		t.Error("exec of a command that is not there succeeded")
+		t.Error("Exec() of a missing command succeeded, want an error")
 	}
 	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
@@ -304,7 +304,7 @@ func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	defer other.Close()
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
-		t.Errorf("the principal that is allowed: %s", a)
+		t.Errorf("response to the allowed principal = the principal that is allowed: %s, want 200", a)
 	}
 	s.deleteManifests(ctx, t, policy)
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)

@@ -198,7 +198,7 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 			t.Errorf("GOAWAY came %v after SIGTERM, want it at once", after)
 		}
 	default:
-		t.Error("no GOAWAY was seen")
+		t.Error("received no GOAWAY during the restart, want one")
 	}
 }
 

@@ -130,20 +130,21 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		out, err := s.RunShellCommand(ctx, "waypoint "+c.command)
 		t.Logf("%.1fs waypoint %s\n%s", time.Since(began).Seconds(), c.command, lastBytes(out, 600))
 		if (err != nil) != c.wantError {
-			t.Errorf("waypoint %s: %v, and it is to be refused: %v\n%s", c.command, err, c.wantError, out)
+			t.Errorf("waypoint %s: error = %v, want an error = %v\n%s", c.command, err, c.wantError, out)
 		}
 	}
 	if out, err := s.RunShellCommand(ctx,
 		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
 		strings.Contains(out, "waypoint") {
-		t.Errorf("the Service is left with %s, %v", out, err)
+		t.Errorf("Service labels and annotations = the Service is left with %s, %v, want no mention of a waypoint",
+			out, err)
 	}
 	end()
 	for _, violation := range prober.policyViolations {
 		t.Errorf("policy violation: %v", violation)
 	}
 	if prober.resultCounts["403"] < 100 {
-		t.Errorf("only %v: was anybody asked?", prober.resultCounts)
+		t.Errorf("probe results = only %v: was anybody asked?, want at least 100 denials", prober.resultCounts)
 	}
 	t.Logf("what was forbidden got %v", prober.resultCounts)
 }

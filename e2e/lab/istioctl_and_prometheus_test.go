@@ -48,7 +48,7 @@ func (s *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
 	out, err := s.Istioctl(ctx, "proxy-status", pod+"."+testNamespace)
 	for _, want := range []string{"Clusters Match", "Listeners Match", "Routes Match"} {
 		if err != nil || !strings.Contains(out, want) {
-			t.Errorf("what the proxy shows is not what istiod sent: %v, no %q in\n%s", err, want, out)
+			t.Errorf("istioctl proxy-status = %v, want %q in:\n%s", err, want, out)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 		case f.Class != "inert":
 			t.Errorf("%s: %s = %s is %s: %s", f.Resource, f.Path, f.Example, f.Class, f.Why)
 		case f.Why == "":
-			t.Errorf("%s is inert, and nobody says why", f.Path)
+			t.Errorf("field %s is inert, and nobody says why is inert without a stated reason", f.Path)
 		}
 	}
 	for _, r := range census.Refusals {
@@ -263,7 +263,7 @@ func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	out, err := s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
-		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
+		t.Errorf("conformance without permission = %v, want an error about side effects:\n%s", err, out)
 	}
 	// istiod does not run as a real pod here.
 	out, err = s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
@@ -327,7 +327,8 @@ func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testin
 	}
 	printed := run("apply --service-account helloworld-v1 --image " + WaypointImage)
 	if !strings.Contains(printed, "kubectl") || !strings.Contains(printed, "Nothing was changed") {
-		t.Errorf("without --yes it has to print:\n%s", printed)
+		t.Errorf("apply without --yes printed:\nwithout --yes it has to print:\n%s\nwant the kubectl commands and "+
+			`"Nothing was changed"`, printed)
 	}
 	run("apply --service-account helloworld-v1 --canary 10% --yes --image " + WaypointImage)
 	run("canary 100% --service-account helloworld-v1 --yes")
@@ -348,7 +349,7 @@ func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testin
 		"Service helloworld uses the waypoint", "handled by the current pods",
 	} {
 		if !strings.Contains(out, want) {
-			t.Errorf("it does not say %q:\n%s", want, out)
+			t.Errorf("status does not contain %q:\n%s", want, out)
 		}
 	}
 }

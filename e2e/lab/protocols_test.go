@@ -42,7 +42,7 @@ func (s *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := websocket.Message.Receive(ws, &got); err != nil || got != sent {
-			t.Fatalf("%q came back as %q, %v", sent, got, err)
+			t.Fatalf("echo = %q, %v, want %q", got, err, sent)
 		}
 	}
 }
@@ -124,16 +124,17 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil {
-			t.Error("bytes that nobody has sent")
+			t.Error("Read() on a denied connection returned data, want an error")
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("a connection goes on that the policy forbids")
+		t.Error("the denied connection is still open after 10s, want it closed")
 	}
 	if conn, err := other.Connect(ctx, s.tcpVIP); err == nil && checkEcho(conn) == nil {
 		t.Error("a connection was opened that the policy forbids")
 	}
 	if err := checkEcho(allowed); err != nil {
-		t.Errorf("the connection of the principal that is allowed: %v", err)
+		t.Errorf("echo on the allowed principal's connection failed: the connection of the principal that is "+
+			"allowed: %v", err)
 	}
 	s.deleteManifests(ctx, t, policy)
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)

@@ -96,14 +96,14 @@ func TestChartDashboardQueriesReturnData(t *testing.T) {
 			}
 			for _, l := range legend.FindAllStringSubmatch(target.LegendFormat, -1) {
 				if !optional && !slices.ContainsFunc(got, func(s map[string]string) bool { return s[l[1]] != "" }) {
-					t.Errorf("%s: the legend has %s, the answer has not: %s", panel.Title, l[1], expr)
+					t.Errorf("panel %s: legend label %s is missing from the result of %s", panel.Title, l[1], expr)
 				}
 			}
 		}
 	}
 	for _, name := range requiredDashboardMetrics {
 		if !used[name] {
-			t.Errorf("the dashboard has nothing about %s", name)
+			t.Errorf("the dashboard does not use the dashboard has nothing about %s", name)
 		}
 	}
 }

@@ -194,7 +194,8 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 			continue
 		}
 		if _, known := least[name]; !known {
-			t.Errorf("%s: a new dashboard of Istio; say how many of its queries concern waypoints", name)
+			t.Errorf("unknown Istio dashboard %s: a new dashboard of Istio; say how many of its queries concern "+
+				"waypoints; add the number of its queries that concern waypoints", name)
 		}
 		t.Run(name, func(t *testing.T) {
 			b, err := os.ReadFile(file)

@@ -52,7 +52,7 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 	testutil.NoError(t, resp.Body.Close())
 	kind := resp.Header.Get("Content-Type")
 	if want, _, _ := strings.Cut(accept, ";"); !strings.HasPrefix(kind, want) {
-		t.Fatalf("%s is answered with %s", accept, kind)
+		t.Fatalf("Content-Type for Accept %q = %s, want %v", accept, kind, want)
 	}
 	p, err := textparse.New(body, kind, nil, textparse.ParserOptions{})
 	testutil.NoError(t, err)

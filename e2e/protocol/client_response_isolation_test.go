@@ -65,7 +65,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	stopBystander(t)
 	t.Logf("%d of %d answers were whole", complete.Load(), requests.Load())
 	if complete.Load() == 0 {
-		t.Error("no answer was whole")
+		t.Error("received no complete response, want at least one")
 	}
 }
 

@@ -106,7 +106,8 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	testutil.NoError(t, err)
 	testutil.NoError(t, roundTripSmallRequest(c))
 	if early.Load() > 0 || tunnels.Load() == 0 {
-		t.Errorf("%d of %d tunnels had bytes before the pod's answer", early.Load(), tunnels.Load())
+		t.Errorf("%d of %d tunnels received data before the pod's response, want none of at least one",
+			early.Load(), tunnels.Load())
 	}
 }
 

@@ -264,7 +264,7 @@ func runFlood(
 	select {
 	case goAway = <-goAways:
 	case <-time.After(2 * time.Minute):
-		t.Fatal("the connection's deadline does not end it")
+		t.Fatal("the flooded connection is still open after two minutes, want it closed")
 	}
 	return sent, received, goAway
 }
@@ -360,7 +360,7 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 				t.Errorf("another client, after %d requests: %v", requests, err)
 			}
 		case <-time.After(defaultTimeout):
-			t.Error("another client gets no answer")
+			t.Error("timed out waiting for the well-behaved client's response")
 		}
 	}
 }
@@ -416,7 +416,7 @@ func TestHugeHeaderLists(t *testing.T) {
 				for received < times {
 					frame, err := f.ReadFrame()
 					if err != nil {
-						t.Fatalf("%d answers to %d requests: %v", received, times, err)
+						t.Fatalf("ReadFrame() failed after %d responses to %d requests: %v", received, times, err)
 					}
 					if h, ok := frame.(*http2.HeadersFrame); ok {
 						_, err := decoder.Write(h.HeaderBlockFragment())
@@ -514,10 +514,10 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 				_, err = io.WriteString(c, head.then)
 			}
 			if sent >= limit {
-				t.Fatal("the proxy takes everything")
+				t.Fatalf("the proxy accepted %v bytes of headers, want a rejection before %v", sent, limit)
 			}
 			if got := <-ended; !strings.HasPrefix(got, "4") {
-				t.Errorf("it ended with %s, want 4xx", got)
+				t.Errorf("response to endless headers = it ended with %s, want 4xx, want 4xx", got)
 			}
 		})
 	}
@@ -548,7 +548,8 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 		t.Errorf("%d requests have reached the pod", got)
 	}
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 3*100*size {
-		t.Errorf("the peak of memory has grown by %d KiB for 100 heads of %d KiB", grown>>10, size>>10)
+		t.Errorf("peak memory grew by %d KiB for 100 header blocks of %d KiB, want at most three times their size",
+			grown>>10, size>>10)
 	}
 }
 

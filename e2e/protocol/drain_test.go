@@ -79,7 +79,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(),
 		sent.Load(), drained, all)
 	if drained == 0 {
-		t.Error("nobody was told that the waypoint ends")
+		t.Error("no client received a drain signal, want at least one")
 	}
 }
 

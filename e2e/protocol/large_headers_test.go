@@ -41,8 +41,8 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 			})
 			n.awaitRecovery("/bystander")
 			if peak := memory(); peak > maxAnonymousMemoryBytes {
-				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
-					float64(maxAnonymousMemoryBytes)/1e6)
+				t.Errorf("peak memory = %.1f MB, want at most %.1f MB",
+					float64(peak)/1e6, float64(maxAnonymousMemoryBytes)/1e6)
 			}
 		})
 	}

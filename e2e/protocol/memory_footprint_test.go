@@ -83,7 +83,7 @@ func TestMemoryFootprint(t *testing.T) {
 		{"a request under way", r, maxBytesPerRequest},
 	} {
 		if c.measured > c.limit {
-			t.Errorf("%s takes %d bytes; %d are documented", c.name, c.measured, c.limit)
+			t.Errorf("%s uses %d bytes, want at most the documented %d", c.name, c.measured, c.limit)
 		}
 	}
 }

@@ -102,8 +102,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 		}
 	}
 	if peak := memory(); peak > maxAnonymousMemoryBytes {
-		t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
-			float64(maxAnonymousMemoryBytes)/1e6)
+		t.Errorf("peak memory = %.1f MB, want at most %.1f MB", float64(peak)/1e6, float64(maxAnonymousMemoryBytes)/1e6)
 	}
 }
 
@@ -285,7 +284,7 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 	}
 	for i, now := range s.bytesTransferredSnapshot() {
 		if now == before[i] {
-			t.Errorf("%s has not moved since it had %d bytes", s.names[i], now)
+			t.Errorf("%s is stalled at %d bytes, want progress", s.names[i], now)
 		}
 	}
 }

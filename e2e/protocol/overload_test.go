@@ -80,7 +80,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 			})
 			n.awaitRecovery("/small")
 			if peak := memory(); peak > overloadMaxMemoryBytes {
-				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, overloadMaxMemoryBytes/1e6)
+				t.Errorf("peak memory = %.1f MB, want at most %.1f MB", float64(peak)/1e6, overloadMaxMemoryBytes/1e6)
 			}
 		})
 	}

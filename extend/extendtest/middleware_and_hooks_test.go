@@ -147,7 +147,7 @@ func TestMiddlewareRunsOncePerRequest(t *testing.T) {
 		next.ServeHTTP(w, r)
 	}), "", echoEndpoint)
 	if status, _ := sendGet(h); status != http.StatusCreated || seen.Load() != 1 {
-		t.Errorf("%d, seen %d times", status, seen.Load())
+		t.Errorf("status = %d after %d middleware calls, want 201 after 1", status, seen.Load())
 	}
 }
 

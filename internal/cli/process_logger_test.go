@@ -51,7 +51,7 @@ func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 			return
 		}
 	}
-	t.Error("what was logged before the end is missing")
+	t.Error("the last line logged before shutdown is missing")
 }
 
 // TestLogCloseDoesNotBlockOnStalledReader verifies that the process can exit

@@ -152,7 +152,7 @@ func TestProxyRejectsInvalidBootstrap(t *testing.T) {
 func TestIgnoredSettingsAreReported(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	if got := ignoredSettings(b); len(got) != 0 {
-		t.Errorf("nothing is set: %v", got)
+		t.Errorf("ignoredSettings() without settings = nothing is set: %v, want none", got)
 	}
 	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
 	if got := ignoredSettings(b); len(got) != 2 {

@@ -60,7 +60,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	}
 	for _, m := range names {
 		if !strings.Contains(text, string(m[1])) {
-			t.Errorf("no page under docs/ says what %s is", m[1])
+			t.Errorf("metric no page under docs/ says what %s is is not documented under docs/", m[1])
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestSettingsAreDocumented(t *testing.T) {
 	}
 	for _, m := range setting.FindAllSubmatch(b, -1) {
 		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
-			t.Errorf("no page under docs/ says what GOWAYPOINT_%s does", m[1])
+			t.Errorf("GOWAYPOINT_no page under docs/ says what GOWAYPOINT_%s does is not documented under docs/", m[1])
 		}
 	}
 	if found < 7 {

@@ -80,7 +80,7 @@ spec:
 `})
 	for _, want := range []string{"Service shop/cart, port 80", "ServiceAccount web/front"} {
 		if !strings.Contains(strings.Join(notes, "\n"), want) {
-			t.Errorf("%q does not say %q", notes, want)
+			t.Errorf("notes = %q, want them to contain %q", notes, want)
 		}
 	}
 	for _, c := range []struct {

@@ -109,7 +109,7 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 					t.Errorf("port %d, good: %q, %v", port, got, err)
 				}
 				if got, err := s.sendTCPLine(ctx, t, "bad", port); err == nil {
-					t.Errorf("port %d, bad: %q came through", port, got)
+					t.Errorf("port %d: the denied client received %q, want an error", port, got)
 				}
 			}
 		})

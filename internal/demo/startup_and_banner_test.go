@@ -52,7 +52,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 		}
 		sendRequest(t, s, "GET", "/hello", nil)
 		if explanation := (<-seen).explain(); !strings.Contains(explanation, "allowed: ") {
-			t.Errorf("it is explained by %q", explanation)
+			t.Errorf(`explanation = it is explained by %q, want it to contain "allowed: "`, explanation)
 		}
 		s.Close()
 	}

@@ -231,7 +231,8 @@ func TestJSONFormatAndStreamLoggers(t *testing.T) {
 		t.Errorf("stdout %q, want %q", got, want)
 	}
 	if got := errs.String(); !strings.Contains(got, `"PUT - -" 204 - 0 0 - - "-"`) {
-		t.Errorf("Envoy's default format gives %q", got)
+		t.Errorf("line in the default format = Envoy's default format gives %q, want the PUT request with status 204",
+			got)
 	}
 }
 
@@ -264,7 +265,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := files.Reopen(); err == nil {
-		t.Error("files in a directory that is gone were opened")
+		t.Error("Reopen() in a deleted directory succeeded, want an error")
 	}
 	all[1].Log(&telemetry.Record{ResponseCode: 200, Path: "/2"})
 	files.Close() // flushes
@@ -312,7 +313,7 @@ func logToStalledPipe(t *testing.T, r io.Reader, w io.WriteCloser) time.Duration
 	}
 	took := time.Since(begin)
 	if files.Dropped() == 0 {
-		t.Error("nothing is counted as dropped")
+		t.Error("Dropped() = 0, want some dropped lines")
 	}
 	read := make(chan int)
 	go func() {

@@ -35,7 +35,7 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 		logs.Log(&r)
 	}
 	if d := s.Counts().Dropped; d == 0 {
-		t.Errorf("nothing was dropped of %d", n)
+		t.Errorf("dropped none of nothing was dropped of %d entries, want some", n)
 	}
 	close(c.unblockReads)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -220,6 +220,6 @@ func TestInvalidServiceConfigIsReported(t *testing.T) {
 	}
 	if logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{},
 		format.Options{}); len(unsupported) == 0 || !logs.Empty() {
-		t.Error("a log service without any way to it compiled")
+		t.Error("Compile() without service outputs returned a logger, want it reported as unsupported")
 	}
 }

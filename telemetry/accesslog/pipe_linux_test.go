@@ -29,7 +29,7 @@ func TestStdoutPipeBufferGrows(t *testing.T) {
 		}
 	}
 	if got, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0); got != maxPipeSize {
-		t.Errorf("the pipe has room for %d bytes (%v)", got, err)
+		t.Errorf("pipe size = %d (error: %v), want %v", got, err, maxPipeSize)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 				case <-time.After(10 * time.Millisecond):
 				}
 			}
-			t.Error("the entry keeps the request's head")
+			t.Error("the queued entry retains the request headers, want them collected")
 		})
 	}
 }

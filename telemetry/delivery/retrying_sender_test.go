@@ -55,7 +55,8 @@ func TestBatchWaitsForCollector(t *testing.T) {
 	}, func(t *testing.T, c *scriptedCollector, err error) {
 		last := c.attemptTimes[len(c.attemptTimes)-1]
 		if err != nil || last > downtime+2*LongestPause || waited != len(c.attemptTimes)-1 {
-			t.Errorf("taken after %v, error %v; %d attempts, %d times told", last, err, len(c.attemptTimes), waited)
+			t.Errorf("delivered after %v with error %v, %d attempts and %d waits, want prompt success and one wait "+
+				"per retry", last, err, len(c.attemptTimes), waited)
 		}
 		if c.attemptTimes[1] > 2*FirstPause {
 			t.Errorf("second attempt after %v", c.attemptTimes[1])
@@ -99,7 +100,8 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 		}, func(t *testing.T, c *scriptedCollector, err error) {
 			if len(c.attemptTimes) != attempts || (err == nil) != (attempts == 2) ||
 				attempts == 2 && c.attemptTimes[1] != after {
-				t.Errorf("%v: asked at %v, error %v", after, c.attemptTimes, err)
+				t.Errorf("Retry-After %v: attempts at %v, error = %v, want %v attempts",
+					after, c.attemptTimes, err, attempts)
 			}
 		})
 	}

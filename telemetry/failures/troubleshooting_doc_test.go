@@ -47,11 +47,11 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 	all := slices.Sorted(slices.Values(causeNames[:]))
 	for _, cause := range all {
 		if want[cause] == "" {
-			t.Errorf("%s: there is neither a fixture nor an example", cause)
+			t.Errorf("cause %s: there is neither a fixture nor an example has neither a fixture nor an example", cause)
 		}
 	}
 	if !slices.Equal(explained, all) {
-		t.Errorf("%s explains\n%v\nand there are\n%v", troubleshootingDocPath, explained, all)
+		t.Errorf("%s documents the causes\n%v\nwant\n%v", troubleshootingDocPath, explained, all)
 	}
 	if golden.Updating() {
 		// Documentation is world-readable.
@@ -97,7 +97,8 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 	}
 	for c := range exampleFailures() {
 		if _, ok := found[c.String()]; ok {
-			t.Errorf("%s: there is a fixture now, and the example can go", c)
+			t.Errorf("cause %s: there is a fixture now, and the example can go has both a fixture and an example; "+
+				"delete the example", c)
 		}
 	}
 	return all

@@ -299,7 +299,7 @@ func FuzzCompile(f *testing.F) {
 		}
 		for _, r := range sampleRecords {
 			if out, _ := c.appendJSON(nil, r); !json.Valid(out) {
-				t.Errorf("%q gives %q, which is not JSON", s, out)
+				t.Errorf("format %q: output = %q, want valid JSON", s, out)
 			}
 		}
 	})
@@ -327,7 +327,7 @@ func FuzzRequest(f *testing.F) {
 		}
 		for i, c := range formats {
 			if out, _ := c.appendJSON(nil, r); !json.Valid(out) {
-				t.Errorf("format %d gives %q, which is not JSON", i, out)
+				t.Errorf("format %d: output = %q, want valid JSON", i, out)
 			}
 		}
 	})

@@ -28,7 +28,7 @@ func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), downtime)
 		defer cancel()
 		if _, err := logspb.NewLogsServiceClient(g).Export(ctx, nil, grpc.WaitForReady(true)); err == nil {
-			t.Fatal("somebody answers")
+			t.Fatal("Export() to a closed port succeeded, want an error")
 		}
 		if err := g.Close(); err != nil {
 			t.Error(err)

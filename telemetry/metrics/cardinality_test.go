@@ -95,7 +95,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 			len(m.seriesByLabels), keys)
 	}
 	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
-		t.Errorf("the log says it %d times: %s", n, log.String())
+		t.Errorf("the overflow was logged %d times, want once: %s", n, log.String())
 	}
 }
 

@@ -60,14 +60,15 @@ func TestCustomMetricDefinitions(t *testing.T) {
 		}
 	}
 	if n := strings.Count(got, "istio_requests_total{"); n != 3 { // one series per response code
-		t.Errorf("a definition's labels make %d series of istio_requests_total", n)
+		t.Errorf("got a definition's labels make %d series of istio_requests_total series of istio_requests_total, "+
+			"want 3", n)
 	}
 
 	// Over the limit, so counted without labels.
 	r := telemetry.Record{Start: testStartTime, Path: "/b", ResponseCode: 503}
 	c.ObserveHTTP(&r)
 	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{} 1\n") {
-		t.Errorf("what does not fit is lost:\n%s", got)
+		t.Errorf("metrics lack istio_errors with a count of 1:\nwhat does not fit is lost:\n%s", got)
 	}
 	now = now.Add(time.Hour)
 	session := c.OpenTCP(&telemetry.Record{Start: now})

@@ -52,7 +52,7 @@ func mustCompileStatsFilter(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain
 	t.Helper()
 	ch, unsupported := m.Chain(c)
 	if len(unsupported) > 0 {
-		t.Fatalf("not honoured: %q", unsupported)
+		t.Fatalf("unsupported settings = not honoured: %q, want none", unsupported)
 	}
 	return ch
 }
@@ -233,7 +233,7 @@ func TestIdleSeriesExpire(t *testing.T) {
 		t.Errorf("the used series has lost counts:\n%s", got)
 	}
 	if !strings.Contains(got, "istio_tcp_connections_opened_total") {
-		t.Error("the series of an open connection is gone")
+		t.Error("the series of an open connection expired, want it kept")
 	}
 	conn.Close(&open)
 	now = now.Add(12 * time.Minute)
@@ -244,7 +244,7 @@ func TestIdleSeriesExpire(t *testing.T) {
 	kept.Start = now
 	c.ObserveHTTP(&kept)
 	if got = renderMetrics(t, m); !strings.Contains(got, `mutual_tls"} 1`) {
-		t.Errorf("a series that comes back does not start anew:\n%s", got)
+		t.Errorf("an expired series did not restart at 1:\na series that comes back does not start anew:\n%s", got)
 	}
 }
 

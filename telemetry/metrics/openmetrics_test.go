@@ -76,13 +76,14 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	} {
 		if kind, _ := scrapeWithAccept(t, r.ProxyHandler(),
 			accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
-			t.Errorf("%q is answered with %s", accept, kind)
+			t.Errorf("Content-Type for Accept %q = %s, want OpenMetrics = %v", accept, kind, open)
 		}
 	}
 	kind, text = scrapeWithAccept(t, r.ProxyHandler(), "text/plain")
 	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") ||
 		strings.Contains(text, "EOF") {
-		t.Errorf("the text format is not as it was: %s", kind)
+		t.Errorf("Content-Type = the text format is not as it was: %s, want the text format without exemplars or EOF",
+			kind)
 	}
 }
 
@@ -152,6 +153,6 @@ func TestExemplarsAreBounded(t *testing.T) {
 	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)
 	if n := m.storedTraceExemplarCount.Load(); n != 0 {
-		t.Errorf("%d exemplars are left of series that are gone", n)
+		t.Errorf("%d exemplars are left of series that are gone exemplars remain after their series expired, want 0", n)
 	}
 }

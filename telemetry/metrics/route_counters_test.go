@@ -67,11 +67,11 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	}
 	r.stopCounting()
 	if r.On() {
-		t.Error("it goes on")
+		t.Error("On() = true without a reader, want false")
 	}
 	request(200, 1)
 	if got, _ := r.Snapshot(); got != nil {
-		t.Errorf("what was before is still there: %v", got)
+		t.Errorf("Snapshot() after counting stopped = what was before is still there: %v, want nil", got)
 	}
 	for i := range 2 * maxCountedRoutes {
 		request(200, 1, func(x *telemetry.Record) { x.RouteName = fmt.Sprint(i) })

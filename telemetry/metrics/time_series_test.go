@@ -53,7 +53,7 @@ func TestCountersNeverDecrease(t *testing.T) {
 					httpLabels(ptr(sampleHTTPTelemetryRecord()))...)), 101+i),
 		} {
 			if !strings.Contains(got, want) {
-				t.Fatalf("after %d minutes there is no %s", i+1, want)
+				t.Fatalf("after %d minutes, metrics do not contain %s", i+1, want)
 			}
 		}
 	}
@@ -68,7 +68,7 @@ func TestCountersNeverDecrease(t *testing.T) {
 		observe(c, 200, "/c")
 		if got, want := renderMetrics(t, m),
 			fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
-			t.Fatalf("%d minutes after the change there is no %s", i+1, want)
+			t.Fatalf("%d minutes after the change, metrics do not contain %s", i+1, want)
 		}
 	}
 }
@@ -101,7 +101,8 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	got := renderMetrics(t, m)
 	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) ||
 		!strings.Contains(got, `response_code="202"`) {
-		t.Errorf("no room was made:\n%s", got)
+		t.Errorf("metrics:\nno room was made:\n%s\nwant the series for 200 evicted, and those for 201 and 202 kept",
+			got)
 	}
 }
 
@@ -143,7 +144,7 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 	select {
 	case <-freed:
 	case <-time.After(testutil.WaitLimit):
-		t.Error("it is still there")
+		t.Error("the replaced Service is still referenced, want it collected")
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 8\n") {
 		t.Errorf("not all are counted:\n%s", got)

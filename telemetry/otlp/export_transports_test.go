@@ -240,7 +240,7 @@ func TestPartialSuccessIsReported(t *testing.T) {
 		c := &fakeCollector{httpStatus: http.StatusOK, rawResponseBody: []byte(body)}
 		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"),
 			&logspb.ExportLogsServiceRequest{}); err != nil {
-			t.Errorf("the answer %s: %v", strconv.Quote(body), err)
+			t.Errorf("Logs() with response %s failed: %v", strconv.Quote(body), err)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestFilterMatch(t *testing.T) {
 func TestDenialIsShownWithReason(t *testing.T) {
 	var all tap.Tap
 	if all.On() {
-		t.Error("somebody looks")
+		t.Error("On() = true before any watcher, want false")
 	}
 	w, err := all.Watch(tap.Filter{})
 	if err != nil || !all.On() {
@@ -93,7 +93,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	w.Close()
 	w.Close()
 	if all.On() {
-		t.Error("somebody still looks")
+		t.Error("On() = true after the last watcher left, want false")
 	}
 	all.Observe(newTelemetryRecord(nil)) // there are no watchers left
 }
@@ -114,7 +114,8 @@ func TestWatcherResourceUseIsBounded(t *testing.T) {
 	}
 	got := uint64(len(w.Requests))
 	if missed := w.Missed(); got < tap.PerSecond || got+missed != sent {
-		t.Errorf("%d came and %d were missed, of %d", got, missed, sent)
+		t.Errorf("received %d and missed %d of %d requests, want at least %v received and all accounted for",
+			got, missed, sent, tap.PerSecond)
 	}
 	if path := (<-w.Requests).Path; len(path) != 512 {
 		t.Errorf("a path of %d bytes", len(path))

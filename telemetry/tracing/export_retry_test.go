@@ -75,7 +75,8 @@ func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 			span.Finish(sampleTelemetryRecord(), "op")
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 1}) || r.requestCount.Load() != 2 {
-				t.Errorf("counts %+v, asked %d times", got, r.requestCount.Load())
+				t.Errorf("Counts() = %+v after %d requests, want one span sent in 2 requests",
+					got, r.requestCount.Load())
 			}
 		})
 	}

@@ -36,7 +36,7 @@ func (p *partialSuccessCollector) Export(
 
 func (p *partialSuccessCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.String() != "/v1/traces?key=a%20b&c" {
-		p.t.Errorf("asked for %s", r.URL)
+		p.t.Errorf("request URL = asked for %s, want %q", r.URL, "/v1/traces?key=a%20b&c")
 	}
 	w.Header().Set("Content-Type", "application/x-protobuf")
 	b, err := proto.Marshal(oneSpanRejectedResponse)

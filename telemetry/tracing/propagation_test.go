@@ -67,7 +67,7 @@ func TestSamplingDecision(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, reason := tr.Decide(headerMap{}, WithReason(high, Sampled)); reason != NotTraced {
-		t.Errorf("an id that has no reason packed gives %v", reason)
+		t.Errorf("Decide() without reason packing = an id that has no reason packed gives %v, want NotTraced", reason)
 	}
 }
 
@@ -273,7 +273,8 @@ func TestTraceIDOptions(t *testing.T) {
 	otel := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)).Start(
 		headerMap{"traceparent": short}, Sampled)
 	if id := otel.TraceID(); id != "0000000000000000a2fb4a1d1a96d312" {
-		t.Errorf("the logs have %s for a trace that OpenTelemetry knows by 32 digits", id)
+		t.Errorf("TraceID() = the logs have %s for a trace that OpenTelemetry knows by 32 digits, want the ID padded "+
+			"to 32 digits", id)
 	}
 }
 
@@ -293,7 +294,8 @@ func TestMirroredRequestCanOverrideSampling(t *testing.T) {
 				out, want := headerMap{}, map[bool]string{true: "1", false: "0"}[sampled]
 				copied := s.Sample(sampled)
 				if copied.Inject(out); !strings.HasSuffix(out[name], want) || s.Sampled() != (reason == Sampled) {
-					t.Errorf("sampled %t of a request that is %v: %v", sampled, reason, out)
+					t.Errorf("Sample(%t) of a request with reason %v injected %v, want the suffix %q",
+						sampled, reason, out, want)
 				}
 			}
 		}
@@ -322,7 +324,7 @@ func FuzzExtract(f *testing.F) {
 			for _, h := range []incomingTraceContext{extractB3(b3), extractW3C(w3c)} {
 				if !h.hasParent || h.parentSpan.traceID() != in.parentSpan.traceID() ||
 					h.parentSpan.id != in.parentSpan.id {
-					t.Errorf("%+v comes back as %+v", in.parentSpan, h.parentSpan)
+					t.Errorf("extracted parent = %+v, want the injected %+v", h.parentSpan, in.parentSpan)
 				}
 			}
 		}

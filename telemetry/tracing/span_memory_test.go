@@ -63,5 +63,5 @@ func checkHeadersAreGarbageCollected(t *testing.T, fill func(r *telemetry.Record
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	t.Error("the span keeps the head")
+	t.Error("the span retains the request headers, want them collected")
 }

@@ -40,7 +40,8 @@ func TestGRPCStatusTags(t *testing.T) {
 		}
 		if got["grpc.status_code"] != c.status || got["grpc.message"] != c.message ||
 			(got["error"] == "true") != (c.fail != "") || failed != (c.fail == "true") {
-			t.Errorf("head %v, trailers %v: failed %t, %v", c.head, c.trailer, failed, got)
+			t.Errorf("headers %v, trailers %v: failed = %t, tags = %v, want status %q, message %q and failure %q",
+				c.head, c.trailer, failed, got, c.status, c.message, c.fail)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func newTracer(t *testing.T, p *Provider, src string) *Tracer {
 	t.Helper()
 	tr, unsupported, err := p.Tracer(parseTracingConfig(t, src), DefaultRequestID)
 	if err != nil || len(unsupported) > 0 {
-		t.Fatalf("error %v, not honoured %q", err, unsupported)
+		t.Fatalf("Tracer() error = %v, unsupported settings = %q, want neither", err, unsupported)
 	}
 	return tr
 }

@@ -64,7 +64,8 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	datadog, _, _ := p.Tracer(parseTracingConfig(t, `{"provider":{"name":"envoy.tracers.datadog"}}`), DefaultRequestID)
 	marked, reason := datadog.Decide(headerMap{}, testRequestID)
 	if s := datadog.Start(headerMap{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
-		t.Errorf("without a provider that is supported the request id is %s, sampled %t", marked, s.Sampled())
+		t.Errorf("unsupported provider: request ID = %s, sampled = %t, want the ID marked and no sampled span",
+			marked, s.Sampled())
 	}
 	_, unsupported, err := p.Tracer(parseTracingConfig(t,
 		`{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",

@@ -68,7 +68,7 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 			t.Errorf("%s\n%s\nwant\n%s", name, got, want)
 		}
 		if room := z.estimateSize(&c.span); len(got) > room && name != "texts" {
-			t.Errorf("%s: %d bytes, in room for %d", name, len(got), room)
+			t.Errorf("%s: encoded %d bytes, want at most the estimated %d", name, len(got), room)
 		}
 	}
 }

@@ -235,11 +235,11 @@ func TestMutatingEndpoints(t *testing.T) {
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful")
 	if <-w.drainCalls {
-		t.Error("skip_exit was not asked for")
+		t.Error("drain ran with skip_exit, want it without")
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful&skip_exit")
 	if !<-w.drainCalls {
-		t.Error("skip_exit was asked for")
+		t.Error("drain ran without skip_exit, want it with")
 	}
 	// The response must be complete even though the process exits during the
 	// request.

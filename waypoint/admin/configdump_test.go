@@ -168,7 +168,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 	found := false
 	for _, c := range d.Configs {
 		if strings.HasSuffix(c.Type, "EndpointsConfigDump") {
-			t.Error("endpoints were not asked for")
+			t.Error("the dump includes endpoints, want them only on request")
 		}
 		for _, l := range c.Listeners {
 			found = found || l.Active.Listener.Address.Socket.Port == 15008 && len(l.Active.Listener.Chains) == 1

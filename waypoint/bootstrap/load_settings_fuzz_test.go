@@ -25,7 +25,7 @@ func FuzzPodInfo(f *testing.F) {
 		}
 		got, err := parseDownwardAPIFile(file.String())
 		if err != nil || !maps.Equal(got, want) {
-			t.Errorf("%q gives %q %v", file.String(), got, err)
+			t.Errorf("parseDownwardAPIFile(%q) = %q, %v, want %q", file.String(), got, err, want)
 		}
 	})
 }

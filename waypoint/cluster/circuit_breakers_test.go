@@ -29,7 +29,7 @@ func TestMaxRequests(t *testing.T) {
 	}
 	b.EndRequest()
 	if !a.TryBeginRequest() {
-		t.Error("one has ended, and there is no room")
+		t.Error("TryBeginRequest() after a request ended = false, want true")
 	}
 }
 
@@ -44,7 +44,7 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 	h.EndTCPSession()
 	if h.InFlightCount() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
 		!h.TryBeginTCPSession() {
-		t.Error("the session has ended, and there is no room")
+		t.Error("an ended session is still counted, want zero counters and TryBeginTCPSession() = true")
 	}
 }
 
@@ -59,7 +59,7 @@ func TestMaxRetries(t *testing.T) {
 	}
 	c.EndRetry()
 	if !c.TryBeginRetry() {
-		t.Error("the retry has ended, and there is no room")
+		t.Error("TryBeginRetry() after a retry ended = false, want true")
 	}
 }
 
@@ -214,7 +214,7 @@ func TestMaxPendingRequests(t *testing.T) {
 	}
 	l.Release()
 	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
-		t.Errorf("%d connections are left", n)
+		t.Errorf("ConnectionsActive = %d connections are left, want 0", n)
 	}
 }
 
@@ -269,7 +269,7 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 					t.Error(err)
 				}
 			case <-time.After(testutil.WaitLimit):
-				t.Fatal("requests wait for a connection that takes none")
+				t.Fatal("timed out waiting for a request, want it sent on a new connection")
 			}
 			if n := c.Stats.ConnectionsTotal.Load(); n != requests/2 {
 				t.Errorf("%d connections for %d requests", n, requests)

@@ -65,7 +65,8 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}},
 		func(f *fakeKubernetesNode, h *Host) {
 			if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
-				f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
+				f.t.Errorf("Connect() to an unsupported endpoint = an endpoint that cannot be honoured is dialled: "+
+					"%v, want %v", err, invalid.ConfigErr)
 			}
 			if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
 				f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
@@ -226,14 +227,16 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if n := h.Stats.ConnectTotal.Load(); n != 1 || h.preconnecting.Load() || h.Ejected() {
-			f.t.Errorf("%d connections were made ahead", n)
+			f.t.Errorf("ConnectTotal = %d connections were made ahead, want one finished preconnect and the host not "+
+				"ejected", n)
 		}
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, true)
 		_, err := lease(f, 20*time.Millisecond)
 		if time.Sleep(time.Second); err == nil || !h.Ejected() {
-			f.t.Errorf("refused, when nobody waits any more: %v, ejected %v", err, h.Ejected())
+			f.t.Errorf("connection refused after the caller left: error = %v, ejected = %v, want an error and an "+
+				"ejection", err, h.Ejected())
 		}
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {

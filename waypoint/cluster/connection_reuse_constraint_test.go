@@ -51,7 +51,7 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 	if _, plain := newSingleCluster(t,
 		&compiled.Cluster{}); plain.ConnPoolKeyForRequest(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
-		t.Error("connections of a cluster without such options belong to nobody")
+		t.Error("ConnPoolKeyForRequest() without per-request options returned a key, want nil")
 	}
 }
 
@@ -92,7 +92,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 			for _, name := range []string{"a.example", "b.example"} {
 				sni, conn := sendWithAuthority(t, c, version, name)
 				if sni != name {
-					t.Errorf("version %v: a request for %s went on a connection for %s", version, name, sni)
+					t.Errorf("version %v: SNI for authority %s = %s, want the authority", version, name, sni)
 				}
 				if made[name] != "" && made[name] != conn {
 					t.Errorf("version %v: %s has got another connection", version, name)
@@ -141,7 +141,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 				},
 			}}})
 			if _, err := m.Get("c").Hosts()[0].AcquireStream(t.Context(), message.HTTP11, nil); err == nil {
-				t.Error("the server refuses, and there is a connection")
+				t.Error("AcquireStream() succeeded although the server rejects the ALPN, want an error")
 			}
 			if got := <-hellos; !slices.Equal(got, []string{offered}) {
 				t.Errorf("configured %q, protocol %d: %q was offered, want %s", configured, protocol, got, offered)

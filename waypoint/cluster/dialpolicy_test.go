@@ -16,7 +16,7 @@ func TestDialPolicyRejectsCloudMetadata(t *testing.T) {
 		}
 		exception := &DialPolicy{AllowedRanges: []netip.Prefix{netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())}}
 		if err := exception.checkAddr(a); err != nil {
-			t.Errorf("%s is rejected although it is allowed: %v", a, err)
+			t.Errorf("checkAddr(%s) with an exception = %v, want nil", a, err)
 		}
 	}
 }

@@ -107,7 +107,8 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 			t.Errorf("truncated %v: %v for %v, %v", truncate, addrs, ttl, err)
 		}
 		if _, ttl, err := r.Lookup(t.Context(), "ip4", "short.example."); err == nil || ttl != 0 {
-			t.Errorf("a name that nobody has: for %v, %v", ttl, err)
+			t.Errorf("Lookup() of an unknown name = TTL a name that nobody has: for %v, %v, want 0 and an error",
+				ttl, err)
 		}
 	}
 }
@@ -142,7 +143,7 @@ func (c connDroppingARecordQueries) Write(b []byte) (int, error) {
 func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	r := startDNSServer(t, false)
 	if _, _, err := NewResolver(r).Lookup(t.Context(), "ip", "nobody.example."); !isNameNotFound(err) {
-		t.Errorf("a name that nobody has: %v", err)
+		t.Errorf("Lookup() of an unknown name = a name that nobody has: %v, want not found", err)
 	}
 	dial := r.Dial
 	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -155,7 +156,8 @@ func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if _, _, err := NewResolver(r).Lookup(ctx, "ip", "nobody.example."); err == nil || isNameNotFound(err) {
-		t.Errorf("without an answer for IPv4: %v", err)
+		t.Errorf("Lookup() without an IPv4 response = without an answer for IPv4: %v, want an error other than not "+
+			"found", err)
 	}
 }
 
@@ -212,7 +214,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 	z.setAddrs("a.example", "192.0.2.2")
 	for end := time.Now().Add(10 * time.Second); dial("respects") != "192.0.2.2:80"; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("the new address is not seen")
+			t.Fatal("timed out waiting for the new address")
 		}
 	}
 	if got := dial("does not"); got != "192.0.2.1:80" {
@@ -246,7 +248,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 			before := z.lookupCount("a.example")
 			time.Sleep(50 * time.Millisecond)
 			if synctest.Wait(); z.lookupCount("a.example") < before+6 {
-				t.Fatal("nobody asks again")
+				t.Fatal("the name was not looked up again, want at least six more lookups")
 			}
 		}
 		if !reaches("strict") || !reaches("logical") {
@@ -254,12 +256,13 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		}
 		z.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
 		if waitForLookups(); !reaches("strict") {
-			t.Error("a server that fails takes the endpoint away")
+			t.Error("a DNS server failure removed the endpoint, want it kept")
 		}
 		z.setError(nil)
 		z.setAddrs("a.example")
 		if waitForLookups(); reaches("strict") || !reaches("logical") {
-			t.Errorf("the name is gone: strict %v, logical %v", reaches("strict"), reaches("logical"))
+			t.Errorf("after the name's deletion, reachable: strict = %v, logical = %v, want false, true",
+				reaches("strict"), reaches("logical"))
 		}
 		z.setAddrs("a.example", "192.0.2.2")
 		if waitForLookups(); !reaches("strict") {

@@ -59,8 +59,8 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 				time.AfterFunc(time.Millisecond, func() { close(z.unblockLookups) })
 				got := pickAddressOrError(cluster, "a.example.com")
 				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
-					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got,
-						z.lookupCount("a.example.com"))
+					t.Errorf("TTL %v, %v after expiry: got %s after %d lookups, want %v after %v",
+						ttl, c.after, got, z.lookupCount("a.example.com"), c.want, c.lookups)
 				}
 			})
 		}
@@ -179,7 +179,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 				}
 			}
 			if strings.TrimSpace(got) != endpoints || z.lookupCount("a") != a || z.lookupCount("b") != b {
-				t.Errorf("%s: %s; asked %d and %d times", when, got, z.lookupCount("a"), z.lookupCount("b"))
+				t.Errorf("%s: endpoints = %s after %d and %d lookups, want %v after %v and %v",
+					when, got, z.lookupCount("a"), z.lookupCount("b"), endpoints, a, b)
 			}
 		}
 		push("a", "b")
@@ -190,7 +191,7 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 		time.Sleep(time.Minute)
 		if want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2,
 			2); m.Get("c").snapshot.Load() != before {
-			t.Error("the same answers make the levels anew")
+			t.Error("identical DNS responses rebuilt the snapshot, want it unchanged")
 		}
 		push("b")
 		time.Sleep(time.Minute)

@@ -126,7 +126,8 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 		}
 	}
 	if n := z.lookupCount("a.example.com"); n != 2 { // one for each port
-		t.Errorf("a name was looked up %d times while its answer held", n)
+		t.Errorf("the name was looked up a name was looked up %d times while its answer held times within its TTL, "+
+			"want 2", n)
 	}
 	if n := z.lookupCount("example.org"); n != 0 {
 		t.Error("a name outside of the wildcard was looked up")
@@ -167,7 +168,7 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 		}
 		z.setAddrs("b.example.com", "198.51.100.5")
 		if got := dial("b.example.com"); got != "198.51.100.5:80" {
-			t.Errorf("a name that has come: %s", got)
+			t.Errorf("dial() of a newly added name = a name that has come: %s, want 198.51.100.5:80", got)
 		}
 	})
 }
@@ -185,14 +186,14 @@ func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 	busy.BeginRequest()
 	for i := range 50 {
 		if _, err := c.PickHost(&PickContext{DynamicDNSHost: fmt.Sprintf("x%d.example.com", i)}); err == nil {
-			t.Fatal("a name that nobody has led somewhere")
+			t.Fatal("PickHost() for an unknown name succeeded, want an error")
 		}
 	}
 	if n := len(c.snapshot.Load().dnsCache.entries); n > 3 {
 		t.Errorf("%d names are remembered", n)
 	}
 	if h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); h != busy || err != nil {
-		t.Errorf("the name in use has gone: %v", err)
+		t.Errorf("PickHost() for the name in use = %v, the name in use has gone: %v, want the cached host", h, err)
 	}
 	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "b.example.com"}); err != nil {
 		t.Errorf("a real name is locked out: %v", err)

@@ -283,7 +283,7 @@ func (f *fakeKubernetesNode) checkConnectionStates(h *Host, want ...string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.h2Pool == nil && int64(h.openHTTP1ConnCount) != open {
-		f.t.Errorf("%d connections are open, and the pool knows of %d", open, h.openHTTP1ConnCount)
+		f.t.Errorf("the pool counts %d open connections, want %d", h.openHTTP1ConnCount, open)
 	}
 }
 

@@ -34,14 +34,14 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		for range 3 {
 			time.Sleep(unusedGoogleGRPCClusterTimeout - time.Minute)
 			if pick("192.0.2.2:9191") != first {
-				t.Fatal("it was forgotten while it was in use")
+				t.Fatal("the cluster expired while in use, want it kept")
 			}
 		}
 		time.Sleep(unusedGoogleGRPCClusterTimeout + time.Minute)
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {
-			t.Errorf("%d look-ups for nobody", n)
+			t.Errorf("got %d look-ups for nobody lookups for an unused cluster, want 0", n)
 		}
 		pick("192.0.2.2:9191")
 

@@ -34,7 +34,7 @@ func TestConnectionsAreReused(t *testing.T) {
 					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
-					f.t.Errorf("request %d: the node has told %+v", i, info)
+					f.t.Errorf(`request %d: PeerInfo() = %+v, want the baggage "pod at 10.0.0.1:80"`, i, info)
 				}
 				sendRequestAndReleaseStream(l, "/")
 				time.Sleep(time.Second)
@@ -131,7 +131,7 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 		}
 		f.manager.Update(&compiled.Config{})
 		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdleTimeoutClusters) > 0 {
-			f.t.Error("a cluster that has gone is looked at")
+			f.t.Error("a pruned cluster is still checked for idle connections, want it removed")
 		}
 	})
 }
@@ -287,7 +287,8 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				old := pick()
 				gen := old.CurrentConnSettingsVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
-					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
+					f.t.Errorf("%s: a push that changes nothing forgets the host: an identical push replaced or "+
+						"closed the host, want it kept", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
@@ -301,7 +302,7 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 		}
 	}
 	if !(ConnSettingsVersion{}).SatisfiesCurrentTLSConfig() {
-		t.Error("what has no connection yet has to end")
+		t.Error("SatisfiesCurrentTLSConfig() of the zero version = false, want true")
 	}
 }
 
@@ -331,7 +332,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 				sendRequestAndReleaseStream(busy, "/")
 				f.checkConnectionStates(h, "closed at 0s", "closed at 0s")
 				if f.cluster.hosts[h.EndpointKey] != nil {
-					f.t.Error("it is remembered")
+					f.t.Error("the removed host is still in the cluster, want it deleted")
 				}
 			})
 		})
@@ -341,7 +342,8 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
 			if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
 				f.manager.TunnelConnCount() != 0 {
-				f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
+				f.t.Errorf("AcquireStream() on a removed host = a connection of HTTP/2 that nobody would close: %v, "+
+					"want an error and no tunnel connection", err)
 			}
 		})
 }

@@ -194,7 +194,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				}
 				for _, h := range hosts {
 					if n := served[h] + int(p.dialCounts[h.EndpointKey].Load()); n > 10 {
-						t.Errorf("%s was asked %d times in half a minute", h.EndpointKey, n)
+						t.Errorf("down host %s got %d requests and dials in 30s, want at most 10", h.EndpointKey, n)
 					}
 					p.setBehavior(h, podHealthy)
 				}

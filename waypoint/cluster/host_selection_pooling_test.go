@@ -171,11 +171,11 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	empty := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
 	m.Update(empty)
 	if m.Get("c") == nil {
-		t.Error("gone before it was pruned")
+		t.Error("Get() before pruning = nil, want the cluster")
 	}
 	m.PruneRemovedClusters()
 	if m.Get("c") != nil {
-		t.Error("still there after it was pruned")
+		t.Error("Get() after pruning returned the cluster, want nil")
 	}
 }
 

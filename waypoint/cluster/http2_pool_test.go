@@ -196,7 +196,7 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 		dial, _ := f.newSlowDialFunc(0)
 		time.AfterFunc(time.Second/2, f.manager.hboneConnPool.close)
 		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
-			f.t.Error("a stream of a pool that is closed")
+			f.t.Error("openStream() on a closed pool succeeded, want an error")
 		}
 		f.checkHBONEConnCounts(1, 0, 0)
 	})
@@ -223,16 +223,17 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			if p.pingConnGroup("other") || p.allConnsUnresponsiveToPing("other") || p.pingConnGroup(key) ||
 				p.pingConnGroup(key) ||
 				len(p.connsAwaitingPingAck) != 1 {
-				f.t.Errorf("silent before it was waited for; %d are asked", len(p.connsAwaitingPingAck))
+				f.t.Errorf("a group is reported unresponsive too early or silent before it was waited for; %d are "+
+					"asked connections await a ping, want none and 1", len(p.connsAwaitingPingAck))
 			}
 			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsUnresponsiveToPing(key) {
 				f.t.Error("silent before a second")
 			}
 			if advanceTicks(1); p.allConnsUnresponsiveToPing(key) == responds {
-				f.t.Errorf("it answers: %v, and is silent: %v", responds, responds)
+				f.t.Errorf("allConnsUnresponsiveToPing() = %v, want %v", responds, !responds)
 			}
 			if !responds && !p.pingConnGroup(key) {
-				f.t.Error("asked again, it is not known to be silent")
+				f.t.Error("second pingConnGroup() of a silent peer = false, want true")
 			}
 			advanceTicks(pingTimeoutInTimerTicks - livenessTicksPerSecond)
 			f.checkHBONEConnCounts(1, 1, 1)
@@ -243,7 +244,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				f.checkHBONEConnCounts(1, 0, 0)
 			}
 			if len(p.connsAwaitingPingAck) > 0 {
-				f.t.Error("it is still waited for")
+				f.t.Error("a connection still awaits a ping acknowledgment, want none")
 			}
 		})
 	}

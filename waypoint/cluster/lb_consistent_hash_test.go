@@ -46,7 +46,7 @@ func TestConsistentHashing(t *testing.T) {
 			m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(5), LB: lb})
 			before := pickHostForEachHash(t, c, 5000)
 			if !maps.Equal(before, pickHostForEachHash(t, c, 5000)) {
-				t.Error("the same hashes went elsewhere")
+				t.Error("the same hashes picked other hosts, want the same hosts")
 			}
 			shares := map[string]float64{}
 			for _, k := range before {
@@ -72,7 +72,8 @@ func TestConsistentHashing(t *testing.T) {
 			// The existing hosts lose ring entries or table slots to the new
 			// one, so a few hashes move among them.
 			if moved < 400 || moved > 1500 || strayed > 500 {
-				t.Errorf("a sixth host: %d of 5000 moved, %d of them not to it", moved, strayed)
+				t.Errorf("adding a sixth host moved %d of 5000 hashes, %d to old hosts, want 400 to 1500 and at most "+
+					"500", moved, strayed)
 			}
 		})
 	}
@@ -113,7 +114,7 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 			}
 		}
 		if stuck > 4 { // six adjacent entries may share a host
-			t.Errorf("%s: %d of 200 second attempts went to the same host", name, stuck)
+			t.Errorf("%s: %d of 200 retries picked the same host, want at most 4", name, stuck)
 		}
 		if s := measurePickDistribution(t, c, 400); len(s) != 4 {
 			t.Errorf("%s: without a hash only %v", name, s)
@@ -141,7 +142,7 @@ func TestHashRingLookup(t *testing.T) {
 			t.Errorf("point %d itself leads to %s", i, got.EndpointKey)
 		}
 		if got := r.hostFor(p.hash+1, 0); got != r[(i+1)%4].host {
-			t.Errorf("behind point %d comes %s", i, got.EndpointKey)
+			t.Errorf("hostFor() just after point %d = %s, want the next point's host", i, got.EndpointKey)
 		}
 	}
 	if got := maglevTableSize(10); got != 11 {

@@ -63,7 +63,7 @@ func TestLoadReportFormats(t *testing.T) {
 		})
 		h := cluster.Hosts()[0]
 		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
-			t.Errorf("%s: %s: not seen", c.name, c.value)
+			t.Errorf("RecordLoadReport(%s: %s) = false, want true", c.name, c.value)
 		}
 		if got := h.loadReportWeight.weight.Load(); got != c.want {
 			t.Errorf("%s: %s: weight %d, want %d", c.name, c.value, got, c.want)
@@ -149,6 +149,6 @@ func TestLoadReportsIgnoredByOtherPolicies(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
 	if c.Hosts()[0].RecordLoadReport(makeHeaders("endpoint-load-metrics",
 		"TEXT rps_fractional=100,cpu_utilization=1")) {
-		t.Error("a report is read that nobody needs")
+		t.Error("RecordLoadReport() under a policy without weights = true, want false")
 	}
 }

@@ -308,12 +308,12 @@ func TestEjectionLifecycle(t *testing.T) {
 			t.Error("not one of four, once")
 		}
 		if m.Update(fourHostConfig(o)); fail(b) {
-			t.Error("a push makes room for another ejection")
+			t.Error("a host was ejected over the limit after a push, want the limit kept")
 		}
 		// Results of requests already in flight.
 		reportOutcomes(a, OutcomeServerError, OutcomeGatewayError, OutcomeConnectFailed)
 		if d := out(a); d != 30*time.Second || measurePickDistribution(t, c, 200)[a.EndpointKey] == 0 {
-			t.Errorf("it is out for %v", d)
+			t.Errorf("ejection lasted it is out for %v, want 30s and then traffic again", d)
 		}
 		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
 			t.Error("failures from before count")
@@ -333,13 +333,13 @@ func TestEjectionLifecycle(t *testing.T) {
 		m.Update(fourHostConfig(nil))
 		time.Sleep(time.Minute)
 		if m.Update(fourHostConfig(o)); !fail(a) || out(a) != 30*time.Second || !fail(b) {
-			t.Error("outlier detection does not begin anew when it comes again")
+			t.Error("outlier detection kept old state when it was enabled again, want a fresh start")
 		}
 		m.Update(&compiled.Config{
 			Clusters: map[string]*compiled.Cluster{"c": {Endpoints: makeEndpoints(6)[2:], Outlier: o}},
 		})
 		if fail(a) || !fail(c.Hosts()[0]) {
-			t.Error("hosts that have gone take a place")
+			t.Error("removed hosts count toward the ejection limit, want only current hosts")
 		}
 		if m.Close(); c.outlierCheckPending.Load() {
 			t.Error("reviews go on after the end")

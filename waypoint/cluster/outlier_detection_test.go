@@ -201,7 +201,7 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		reportOutcomes(other, OutcomeServerError, OutcomeServerError)
 		m.Update(fourHostConfig(testOutlierConfig()))
 		if c.Hosts()[0] != h || !h.Ejected() || measurePickDistribution(t, c, 200)[h.EndpointKey] != 0 {
-			t.Error("the push brought it back")
+			t.Error("the push ended the host's ejection, want it kept")
 		}
 		reportOutcomes(other, OutcomeServerError)
 		if !other.Ejected() {

@@ -63,7 +63,7 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			if c.Hosts()[0].Ejected() {
-				t.Errorf("%s: it never comes back", tt.name)
+				t.Errorf("%s: it never comes back: the host is still ejected, want it returned", tt.name)
 			}
 			if c.outlierCheckPending.Load() {
 				t.Errorf("%s: hosts without requests are looked at", tt.name)

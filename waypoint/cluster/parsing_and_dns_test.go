@@ -100,7 +100,8 @@ func TestDNSLookupFamily(t *testing.T) {
 		}
 		slices.Sort(got)
 		if err != nil || ttl != time.Minute || strings.Join(got, " ") != c.want || b.lastNetwork != c.network {
-			t.Errorf("family %d of %s: %v, asked for %s, %v", c.family, c.host, got, b.lastNetwork, err)
+			t.Errorf("lookupAddrs(family %d, %s) = %v, %v over %s, want %v over %v",
+				c.family, c.host, got, err, b.lastNetwork, c.want, c.network)
 		}
 	}
 	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",

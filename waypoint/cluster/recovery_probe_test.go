@@ -253,8 +253,8 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 			}
 			if time.Sleep(5 * time.Second); w.hostUnderTest.Liveness() != Unreachable ||
 				w.hostUnderTest.Stats.ConnectActive.Load() != 1 {
-				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.hostUnderTest.Liveness(),
-					w.hostUnderTest.Stats.ConnectActive.Load())
+				t.Errorf("max_connections %d: the host %v with %d connections, want unreachable with 1",
+					limit, w.hostUnderTest.Liveness(), w.hostUnderTest.Stats.ConnectActive.Load())
 			}
 			w.hostUnderTest.RecordResponseForLivenessCheck()
 			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
@@ -275,7 +275,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 				t.Fatalf("dialled at %s: no probe is under way", dialed)
 			}
 			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
-				t.Error("there has to be room for one session")
+				t.Error("TryBeginTCPSession() did not admit exactly one session, want one")
 			}
 		})
 }
@@ -364,7 +364,8 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 			w.hostUnderTest.RecordResponseForLivenessCheck()
 			if took := w.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
 				w.advanceUntilLivenessState(Unresponsive) != time.Minute {
-				t.Errorf("back after %v, and then it %v", took, w.hostUnderTest.Liveness())
+				t.Errorf("recovered after %v and then the host %v, want %v and unresponsive after a minute",
+					took, w.hostUnderTest.Liveness(), livenessTickInterval)
 			}
 		})
 	}
@@ -419,15 +420,15 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 			return at
 		}
 		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
-			f.t.Errorf("asked at %s", got)
+			f.t.Errorf("ping times = asked at %s, want [500ms 7s 24.5s 1m17s 2m18.5s]", got)
 		}
 		h.RecordResponseForLivenessCheck()
 		if got := pingTimes(2 * time.Minute); got != nil {
-			f.t.Errorf("when all is answered: asked at %s", got)
+			f.t.Errorf("ping times with no request pending = when all is answered: asked at %s, want none", got)
 		}
 		h.BeginRequest()
 		if got := fmt.Sprint(pingTimes(10 * time.Second)); got != "[5m0.5s 5m7s]" {
-			f.t.Errorf("for the next one: asked at %s", got)
+			f.t.Errorf("ping times for the next request = for the next one: asked at %s, want [5m0.5s 5m7s]", got)
 		}
 	})
 }
@@ -443,7 +444,8 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		_, _ = h.Connect(context.Background(), nil)
 		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() ||
 			f.tunnels[0].closeDescription != "closed at 1.25s" {
-			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].closeDescription)
+			f.t.Errorf(`the host %v and its idle connection is %q, want unreachable and "closed at 1.25s"`,
+				h.Liveness(), f.tunnels[0].closeDescription)
 		}
 	})
 }

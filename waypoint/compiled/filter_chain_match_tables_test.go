@@ -29,11 +29,11 @@ func TestAddressTableLookup(t *testing.T) {
 		}
 	}
 	if m := r.Lookup(netip.MustParseAddr("192.0.2.1")); m != nil {
-		t.Errorf("nobody has it: %+v", m)
+		t.Errorf("Lookup() of an unknown address = nobody has it: %+v, want nil", m)
 	}
 	var none *AddressTable
 	if none.Lookup(netip.MustParseAddr("10.0.0.1")) != nil {
-		t.Error("no table matches nothing")
+		t.Error("Lookup() in a nil table matched, want nil")
 	}
 }
 
@@ -73,7 +73,7 @@ func TestInternalListenerLookup(t *testing.T) {
 		}
 	}
 	if d.Lookup("svc.other:80", netip.AddrPort{}) != nil {
-		t.Error("a name that nobody has, and no address")
+		t.Error("Lookup() of an unknown name without an address matched, want nil")
 	}
 	for port, want := range map[uint16]bool{79: true, 80: false, 81: true, 443: false, 444: true} {
 		if d.InspectsHTTP(port) != want {

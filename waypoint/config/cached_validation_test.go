@@ -90,7 +90,8 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool {
 						return strings.HasPrefix(p.Reason, "not a valid ")
 					}):
-						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, variant, got)
+						t.Errorf("seed %d, %s, %s checker: problems = %v, want a decoding error",
+							seed, name, variant, got)
 					case err != nil:
 					case len(got) < maxValidationErrors && formatErrors(got) != formatErrors(validateUncached(name, m)):
 						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant,

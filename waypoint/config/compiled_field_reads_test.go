@@ -41,6 +41,6 @@ func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(unread)) {
 		slices.Sort(unread[id])
-		t.Errorf("nobody reads %s: %v are not honoured", id, unread[id])
+		t.Errorf("%s is never read, so %v have no effect", id, unread[id])
 	}
 }

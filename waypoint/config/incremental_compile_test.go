@@ -127,8 +127,8 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				t.Errorf("%s: the Program before has changed, or has the same version", push.desc)
 			}
 			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
-				t.Errorf("%s: it is not what the resources say:\n%s", push.desc,
-					firstDifference(dumpConfig(want), dumpConfig(now)))
+				t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
+					push.desc, firstDifference(dumpConfig(want), dumpConfig(now)))
 			}
 		}
 	}
@@ -196,7 +196,7 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 		t.Error("the endpoint still has a way")
 	}
 	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {
-		t.Error("something is left")
+		t.Error("Compile() of no resources kept clusters, listeners or secrets, want none")
 	}
 }
 
@@ -210,6 +210,6 @@ func TestCompilerListsResourcesToSubscribeTo(t *testing.T) {
 		t.Errorf("secrets %v", n)
 	}
 	if len(c.ECDSNames())+len(c.RDSNames()) != 0 {
-		t.Error("istiod asks for no ECDS and RDS here")
+		t.Error("the compiler subscribes to ECDS or RDS names, want none for the sample")
 	}
 }

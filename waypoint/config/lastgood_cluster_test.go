@@ -58,7 +58,7 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	}
 	delete(res.Clusters, helloworldClusterName)
 	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.UnappliedResources) > 0 {
-		t.Error("a cluster that is deleted stays")
+		t.Error("a deleted cluster is still compiled or reported, want it removed")
 	}
 }
 
@@ -92,11 +92,11 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		t.Errorf("unapplied resource = %+v, want a reason that names missing.pem, and the cluster still in use", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
-		t.Error("nobody asks for the secret")
+		t.Error("SecretNames() lacks file-root:/missing.pem, want it listed")
 	}
 	held := p.Clusters[helloworldClusterName]
 	if p = c.CompileIncrementally(res, ChangedResourceNames{}); p.Clusters[helloworldClusterName] != held {
-		t.Error("it is compiled again though nothing has come")
+		t.Error("the cluster was recompiled without a change, want the held version")
 	}
 	available = true
 	p, report = c.CompileIncrementally(res, ChangedResourceNames{}), c.Report()
@@ -107,7 +107,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		return b.ServesLastGoodVersion
 	}) ||
 		p.Clusters[helloworldClusterName] == held {
-		t.Errorf("the secret has come: %+v", report.UnappliedResources)
+		t.Errorf("unapplied resources after the secret arrived = the secret has come: %+v, want the new cluster "+
+			"applied", report.UnappliedResources)
 	}
 }
 
@@ -128,7 +129,7 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		p, report := c.Compile(res)
 		fresh, _ := New(fakeOptions()).Compile(res)
 		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
-			t.Errorf("%s: a waypoint that starts now gives something else: %s", name, firstDifference(want, got))
+			t.Errorf("%s: the config differs from a freshly compiled one: %s", name, firstDifference(want, got))
 		}
 		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
 			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
@@ -175,7 +176,8 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	}
 	available = true
 	if p = c.CompileIncrementally(res, ChangedResourceNames{}); !slices.Equal(trusts(p), []string{"new-root"}) {
-		t.Errorf("the secret has come, and the tunnel needs %v", trusts(p))
+		t.Errorf("trusted roots after the secret arrived = the secret has come, and the tunnel needs %v, want "+
+			"[new-root]", trusts(p))
 	}
 }
 
@@ -250,7 +252,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 			t.Errorf("after %v: %v", wait, firstEndpointTLSSecretNames(p))
 		}
 		if !c.NextWarmingDeadline().IsZero() {
-			t.Error("something still waits")
+			t.Error("NextWarmingDeadline() is set, want zero")
 		}
 		setClientCertificate(t, res, "there")
 		push()
@@ -284,6 +286,6 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 		}
 	})
 	if p, _ = c.Compile(res); p.Clusters[helloworldClusterName].ConfigErr == nil {
-		t.Error("nobody knows what the endpoints are to be spoken to with, and yet they are")
+		t.Error("the cluster has no ConfigErr despite unusable TLS settings, want it to fail closed")
 	}
 }

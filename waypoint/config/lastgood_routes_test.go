@@ -50,7 +50,7 @@ func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.Htt
 		}
 	})
 	if !found {
-		p.t.Fatalf("there is no chain %s for HTTP", chain)
+		p.t.Fatalf("the listener has no HTTP filter chain there is no chain %s for HTTP", chain)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			fresh.compile()
 			if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(fresh.compiler.latestConfig); got != want {
-				t.Error("a waypoint that starts now gives something else: " + firstDifference(want, got))
+				t.Errorf("the config differs from a freshly compiled one: %s", firstDifference(want, got))
 			}
 			serves := all
 			switch {
@@ -198,7 +198,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			p.resources = loadSampleResources(t)
 			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
-				t.Errorf("it is taken back, and still %+v", report.UnappliedResources)
+				t.Errorf("unapplied resources after the revert = it is taken back, and still %+v, want none",
+					report.UnappliedResources)
 			}
 		})
 	}
@@ -286,7 +287,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			}
 			if x.equivalent == nil {
 				if chains[helloworldClusterName].ConfigErr == nil {
-					t.Error("it serves")
+					t.Error("the chain has no ConfigErr, want it to fail closed")
 				}
 			} else {
 				want := newPushSimulator(t)
@@ -300,20 +301,22 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				p.editHTTPConnManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
 				if chains, _ = p.compile(); chains[helloworldClusterName] != held {
-					t.Error("a push that is about others changes it")
+					t.Error("an unrelated push replaced the held chain, want it kept")
 				}
 				p.editHTTPConnManager(helloworldClusterName,
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
 				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 					chains[helloworldClusterName].HTTP.ServerName != "newer" {
-					t.Error("the next push with the same mistake takes it down, or is not in force")
+					t.Error("a push with the same invalid route failed the chain or was not applied, want server " +
+						`name "newer"`)
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
 				len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].ServesLastGoodVersion {
-				t.Errorf("a new replica serves it: %+v", report.UnappliedResources)
+				t.Errorf("unapplied resources of a new replica = a new replica serves it: %+v, want one that fails "+
+					"closed", report.UnappliedResources)
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
@@ -333,7 +336,7 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p.editHTTPConnManager(helloworldClusterName, prependRoutes(invalidRegexRoute()))
 	broken := p.resources.Listeners["main_internal"]
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr != nil {
-		t.Fatal("nothing is held")
+		t.Fatal("the chain has a ConfigErr, want its last good routes in use")
 	}
 	editResource(t, p.resources.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool {
@@ -342,7 +345,8 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	})
 	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
 		func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) {
-		t.Errorf("it is still there: %+v", report.UnappliedResources)
+		t.Errorf("unapplied resources after the deletion = it is still there: %+v, want no last good version",
+			report.UnappliedResources)
 	}
 	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {

@@ -120,8 +120,8 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		want, wantReport := New(fakeOptions()).Compile(res)
 		largeLoadAssignmentThresholdBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
-			t.Errorf("%s: it is not what the resources say:\n%s", push.name,
-				firstDifference(dumpConfig(want), dumpConfig(now)))
+			t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
+				push.name, firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
 		if report.FieldCountBySupportLevel != wantReport.FieldCountBySupportLevel ||
 			fmt.Sprint(report.FailClosedResources) != fmt.Sprint(wantReport.FailClosedResources) {

@@ -24,7 +24,7 @@ func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 			}
 		}
 		if (e.positionByKey != nil) != wantMap {
-			t.Errorf("%s: a map is made: %v", now, !wantMap)
+			t.Errorf("%s: built a map = %v, want %v", now, !wantMap, wantMap)
 		}
 	}
 }

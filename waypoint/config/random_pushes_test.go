@@ -93,7 +93,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 		}
 		for p, was := range older {
 			if dumpConfig(p) != was {
-				t.Fatalf("seed %d, %v: a push has changed the Program before it", seed, trail)
+				t.Fatalf("seed %d, %v: a push modified the previous config, want it immutable", seed, trail)
 			}
 		}
 	}

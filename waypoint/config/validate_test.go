@@ -119,6 +119,6 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 		t.Error("a cluster is a valid listener")
 	}
 	if len(NewResourceValidator().validateResourceAndChains(TypeCluster, "x", nil)) == 0 {
-		t.Error("nothing is valid")
+		t.Error("an empty resource passed validation, want a problem")
 	}
 }

@@ -65,7 +65,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 		if !slices.ContainsFunc(dirs, func(d string) bool {
 			return slices.ContainsFunc(names, func(n string) bool { return l.symbolsUsedByEachPackage[d][n] })
 		}) {
-			t.Errorf("%s: %q does not read it (%v)", path, where, names)
+			t.Errorf("%s: %q uses none of %v, want the field read", path, where, names)
 		}
 	}
 }

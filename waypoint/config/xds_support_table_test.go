@@ -83,7 +83,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 				tab.KnownProtoMessageTypes[string(below.FullName())] {
 				continue
 			}
-			t.Errorf("%s is honoured, but there is no [%s]", r.Path, below.FullName())
+			t.Errorf("%s is supported, but the table has no section [%s]", r.Path, below.FullName())
 		}
 	}
 }

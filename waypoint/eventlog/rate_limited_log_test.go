@@ -154,7 +154,7 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 			}
 		}
 		if !strings.Contains(text, "msg=other") || all != 10_000 || len(b.lines) > maxReasonsPerCause+5 {
-			t.Errorf("%d are told: %s", all, text)
+			t.Errorf("logged %d events, want all 10000 in a bounded number of lines, and msg=other: %s", all, text)
 		}
 	})
 }

@@ -134,7 +134,7 @@ func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 		}
 		body.Close()
 		if body.Close(); aborts != c.want {
-			t.Errorf("%s: the peer is told %d times", name, aborts)
+			t.Errorf("%s: Close() aborted the sender %d times, want %v", name, aborts, c.want)
 		}
 	}
 }

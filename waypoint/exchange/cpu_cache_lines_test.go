@@ -48,7 +48,7 @@ func TestExchangeCacheFootprint(t *testing.T) {
 	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedCacheLines),
 		unsafe.Sizeof(exchange{})/cacheLineSize, l.usedCacheLines)
 	if len(l.usedCacheLines) > maxLines || len(l.usedCacheLines) == 0 {
-		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.usedCacheLines), maxLines)
+		t.Errorf("a GET uses %d cache lines, want 1 to %d", len(l.usedCacheLines), maxLines)
 	}
 	if n := unsafe.Sizeof(exchange{}); n > maxBytes {
 		t.Errorf("an exchange has %d bytes, and may have %d", n, maxBytes)

@@ -33,7 +33,8 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 		case (path == ".recheckState" || path == ".responseFilters") && !v.IsNil():
 			visit(path, v.Elem())
 		case !v.IsZero():
-			t.Errorf("exchange%s is left of a request that is over", path)
+			t.Errorf("exchangeexchange%s is left of a request that is over is set after the request ended, want it "+
+				"cleared", path)
 		}
 	}
 	visit("", reflect.ValueOf(e).Elem())

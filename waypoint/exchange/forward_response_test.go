@@ -102,7 +102,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			e.copyResponseBody(&chunkedResponseStream{chunks: c.chunks})
 			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
 			if !ok || (last >= each) != c.late || e.phase != phaseComplete {
-				t.Errorf("%q: the last byte came after %v (%v)", c.chunks, last, ok)
+				t.Errorf("%q: time of the last byte = %v (set: %v), want late = %v", c.chunks, last, ok, c.late)
 			}
 		}
 	})

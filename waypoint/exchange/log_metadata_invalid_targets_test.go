@@ -64,7 +64,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 					t.Errorf("metadata of the %s: %q", want, got)
 				}
 				if got := r.Metadata.Lookup(source, "none", nil); got != nil {
-					t.Errorf("metadata that is not there: %v", got)
+					t.Errorf("Lookup() of missing metadata = metadata that is not there: %v, want nil", got)
 				}
 			}
 			if s, ok := r.FilterState.Plain("who"); s != "me" || !ok {

@@ -16,13 +16,15 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 	c := e.body.newMirrorBody()
 	c.enqueue(make([]byte, maxMirrorBacklogBytes-1))
 	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.env.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
-		t.Errorf("as far as it may: %v, holds %d", c.ctx.Err(), e.env.MemoryBudget.HeldBytes())
+		t.Errorf("at the backlog limit: error = %v with %d bytes held, want nil and %v",
+			c.ctx.Err(), e.env.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
 	}
 	if c.enqueue([]byte("x")); c.ctx.Err() == nil {
-		t.Error("it may fall further behind")
+		t.Error("the mirror is still running over the backlog limit, want it canceled")
 	}
 	c.release()
 	if c.enqueue([]byte("x")); e.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("it holds %d bytes after its end", e.env.MemoryBudget.HeldBytes())
+		t.Errorf("the canceled mirror holds it holds %d bytes after its end bytes, want 0",
+			e.env.MemoryBudget.HeldBytes())
 	}
 }

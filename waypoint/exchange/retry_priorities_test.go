@@ -19,7 +19,7 @@ func TestRetryPriorityHonorsUpdateFrequency(t *testing.T) {
 	off := retryPriorityTracker{}
 	off.recordAttempt(0)
 	if off.nextExcludedPriorities() != 0 {
-		t.Error("a priority is left out that may be tried again")
+		t.Error("nextExcludedPriorities() without a retry priority is nonzero, want 0")
 	}
 }
 
@@ -33,8 +33,8 @@ func TestRetryExcludesAllPreviouslyTriedPriorities(t *testing.T) {
 		skip     uint16 // excluded by the next attempt
 	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
 		if p.recordAttempt(step.priority); p.nextExcludedPriorities() != step.skip {
-			t.Errorf("after priority %d it leaves out %b, want %b", step.priority,
-				p.nextExcludedPriorities(), step.skip)
+			t.Errorf("nextExcludedPriorities() after priority %d = %b, want %b",
+				step.priority, p.nextExcludedPriorities(), step.skip)
 		}
 	}
 }

@@ -247,11 +247,12 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e.req.Fields.Append("x-envoy-max-retries", "4")
 	s := &e.retry
 	if s.loadPolicy(nil, &e.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 || e.req.Fields.Len() != 0 {
-		t.Errorf("%+v, left over: %v", s, e.req.Fields.All())
+		t.Errorf("retry state = %+v with headers %v, want 4 retries on 5xx and the headers removed",
+			s, e.req.Fields.All())
 	}
 	s.release()
 	if s.loadPolicy(nil, &e.req.Fields); s.retryOn != 0 || s.maxRetries > 0 {
-		t.Error("nobody asked for retries")
+		t.Error("retries are enabled without a policy or headers, want none")
 	}
 }
 

@@ -78,7 +78,7 @@ func TestFilterStatePrefersRequestValue(t *testing.T) {
 	}
 	x.State.Set("k", "", NotSharedWithUpstream)
 	if v, ok := x.FilterState("k"); v != "" || !ok {
-		t.Errorf("%q, %v: the request's value, though empty, comes first", v, ok)
+		t.Errorf(`FilterState("k") = %q, %v, want the request's empty value`, v, ok)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 		t.Errorf(`metadata = %v, want k = "v" and s.deep = 1`, m.NamespaceAsStruct("a"))
 	}
 	if m.Get("a").GetStructValue() != m.NamespaceAsStruct("a") || m.NamespaceAsStruct("b") != nil {
-		t.Error("an empty path asks for the whole struct")
+		t.Error("Get() with an empty path differs from NamespaceAsStruct(), or a missing namespace is not nil")
 	}
 	m.Reset()
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
@@ -147,7 +147,7 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 	}
 	x.SetFilterPrivateData(b, nil)
 	if len(x.privateDataByFilter) != 0 {
-		t.Error("something is left")
+		t.Error("private data remains after its removal, want none")
 	}
 }
 
@@ -167,7 +167,7 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 		t.Errorf("held for %v", took)
 	}
 	if p.onReset != nil {
-		t.Error("it still listens")
+		t.Error("the reset callback is still registered, want it removed")
 	}
 	held := make(chan struct{})
 	listens := make(chan func(*message.ResetError), 2)

@@ -235,7 +235,7 @@ func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if sc.currentStream.reader.buf != nil {
-		t.Error("a read buffer while the answer is awaited")
+		t.Error("the connection holds a read buffer while awaiting the response, want none")
 	}
 	respondOK(s, h, true)
 	if !sc.FinishRequest() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
@@ -338,7 +338,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	}
 	s.OnReset(func(*message.ResetError) { calls++ })
 	if calls != 2 {
-		t.Error("not called at once when it is too late")
+		t.Errorf("OnReset() after a reset: got %v calls, want 2", calls)
 	}
 	_ = local.TCPConn.Close()
 	if _, err = s.Read(make([]byte, 1)); !errors.Is(err, resetErr) {
@@ -445,13 +445,13 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	conn := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})
 	if c.HeadersReady() || !c.ReadMoreHeaderBytes() || c.HeadersReady() {
-		t.Fatal("half a head is taken for a whole one")
+		t.Fatal("partial headers were reported as ready, want not ready")
 	}
 	if !c.HasPartialHeaders() || c.currentStream.reader.buf != nil {
 		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.reader.buf)
 	}
 	if !c.ReadMoreHeaderBytes() || !c.HeadersReady() {
-		t.Fatal("the head is whole, and not ready")
+		t.Fatal("complete headers were not reported as ready")
 	}
 	s, err := c.WaitForNextRequest()
 	if err != nil {

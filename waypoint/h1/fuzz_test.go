@@ -103,7 +103,8 @@ func FuzzRequests(f *testing.F) {
 			t.Fatal(err)
 		}
 		if _, err = s.ReadHead(&again); err != nil {
-			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.writtenOutput)
+			t.Fatalf("ReadHead() of the forwarded request failed: what was sent on is refused: %v\n%q",
+				err, wire.writtenOutput)
 		}
 		h.Scheme = "" // the scheme is not forwarded
 		if n, err := declaredContentLength(&h.Fields); err == nil && n >= 0 {
@@ -118,7 +119,7 @@ func FuzzRequests(f *testing.F) {
 		describeFields(&b, &again)
 		if a.String() != b.String() || h.Method != again.Method || h.Path != again.Path ||
 			h.Authority != again.Authority {
-			t.Fatalf("sent on as something else:\n%+v\n%+v", h, again)
+			t.Fatalf("forwarded request = %+v, want %+v", again, h)
 		}
 	})
 }

@@ -86,7 +86,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 			_, rerr := s.ReadHead(&message.Head{})
 			m := message.AsMalformed(rerr)
 			if err != nil || c.ok != (rerr == nil) || !c.ok && (m == nil || m.Status != 502) {
-				t.Errorf("sent: %v; answer: %v", err, rerr)
+				t.Errorf("request error = %v, response error = %v, want success = %v, or else a 502", err, rerr, c.ok)
 			}
 		})
 	}

@@ -215,7 +215,7 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 			t.Errorf("%s as a response: %v, reset %v, sent %q", name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.writtenOutput) == 0 {
-			t.Errorf("%s: no answer can take its place: %v", name, err)
+			t.Errorf("%s: WriteHead(502) after the rejected headers = %v, want it written", name, err)
 		}
 	}
 }
@@ -295,9 +295,9 @@ func TestInformationalResponses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); !errors.Is(err, errHeadersAlreadySent) {
-		t.Error("second final head:", err)
+		t.Errorf("second final WriteHead() = %v, want errHeadersAlreadySent", err)
 	}
 	if !sc.FinishRequest() {
-		t.Error("after a 100 the body comes, so the connection is kept")
+		t.Error("FinishRequest() after 100 Continue = false, want the connection kept")
 	}
 }

@@ -47,12 +47,11 @@ func runFixtureFile(t *testing.T, file string) {
 		in, options := fixtureInput(t, body)
 		got := read(t, in, options, 0)
 		if slow := read(t, in, options, 1); removeErrorDetailsFromOutput(slow) != removeErrorDetailsFromOutput(got) {
-			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
+			t.Errorf("%s: read byte by byte:\n%s\nwant the same as read at once:\n%s", title, slow, got)
 		}
 		if apart := read(t, in, readHeadersIncrementallyOption+options,
 			1); removeErrorDetailsFromOutput(apart) != removeErrorDetailsFromOutput(got) {
-			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s",
-				title, apart, got)
+			t.Errorf("%s: with headers read incrementally:\n%s\nwant the same as read at once:\n%s", title, apart, got)
 		}
 		parts[i+1] = body + "\n----\n" + got
 		if want = strings.TrimRight(want, "\n"); !golden.Updating() && want != strings.TrimRight(got, "\n") {

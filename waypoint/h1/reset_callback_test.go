@@ -61,7 +61,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	sc.Close()
 	sc.Reset(nil, Options{})
 	if first.onReset != nil {
-		t.Error("the connection before can still reach it")
+		t.Error("the previous connection still has a reset callback, want none")
 	}
 
 	second := &memConn{unreadInput: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
@@ -74,12 +74,12 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	}
 	s.OnReset(func(e *message.ResetError) { t.Errorf("reset: %v", e) })
 	if _, err := s.ReadHead(&h); err != nil || h.Path != "/second" {
-		t.Fatalf("head of %q, %v", h.Path, err)
+		t.Fatalf("ReadHead() = path head of %q, %v, want /second", h.Path, err)
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)
 	}
 	if !sc.FinishRequest() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
-		t.Errorf("answer %q", second.writtenOutput)
+		t.Errorf("response = answer %q, want an empty 200", second.writtenOutput)
 	}
 }

@@ -202,7 +202,7 @@ func (sc *scriptRunner) takeOutput() []string {
 		// The amount depends on the size of the buffer that the pool returned.
 		if b := sc.streamUnderTest.reader.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
 			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
-			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
+			sc.t.Errorf("a buffer of %d bytes is charged %d, want its size less one pooled buffer", cap(b.data), taken)
 		}
 	}
 	for item, b := range map[string]*connBuffer{
@@ -228,13 +228,13 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	if sc.server != nil {
 		sc.server.Close()
 		if sc.takeOutput(); sc.lastReportedMemoryUse != "nothing" || sc.conn.onReset != nil {
-			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastReportedMemoryUse,
-				sc.conn.onReset != nil)
+			sc.t.Errorf("after Close: memory in use = %s, reset callback set = %v, want nothing and false",
+				sc.lastReportedMemoryUse, sc.conn.onReset != nil)
 		}
 		return
 	}
 	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBufferCount != 0 {
-		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available,
-			sc.unfreedBufferCount)
+		sc.t.Errorf("after EndExchange: %d bytes and %d buffers are held, want none",
+			sc.budgetSize-sc.budget.available, sc.unfreedBufferCount)
 	}
 }

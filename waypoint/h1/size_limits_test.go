@@ -153,7 +153,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 		}
 		if i == 0 {
 			if r.available == size {
-				t.Error("a long head takes no room")
+				t.Error("large headers were not charged to the budget, want a charge")
 			}
 			err := readRequestHeaders(t, long, Options{Budget: r})
 			checkStatus(t, "no room", err, 503, detailOverload)
@@ -166,6 +166,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 		}
 	}
 	if sc.currentStream.reader.buf != nil || r.available != size {
-		t.Errorf("%d bytes are held for nothing", size-r.available)
+		t.Errorf("the idle connection holds %d bytes are held for nothing bytes, want 0 and no buffer",
+			size-r.available)
 	}
 }

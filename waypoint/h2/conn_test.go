@@ -230,7 +230,7 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 		}
 	}
 	if got != defaultWindow {
-		t.Errorf("%d bytes came within a window of %d", got, defaultWindow)
+		t.Errorf("received %d bytes, want the window of %d", got, defaultWindow)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestCloseEndsABlockedWrite(t *testing.T) {
 		select {
 		case err := <-failed:
 			if err == nil {
-				t.Error("it wrote more than the window")
+				t.Error("Write() beyond the window succeeded, want an error")
 			}
 		case <-time.After(500 * time.Millisecond): // less than tunnelLingerTimeout
 			t.Error("Write still waits")
@@ -358,11 +358,11 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 				t.Error(err)
 			}
 		case <-time.After(5 * time.Second):
-			t.Fatal("a head waits for ever")
+			t.Fatal("WriteHead() is still blocked 5s after the connection ended, want an error")
 		}
 	}
 	if failed == 0 {
-		t.Error("no head has waited")
+		t.Error("no blocked WriteHead() was refused, want at least one")
 	}
 	if err := <-served; err == nil {
 		t.Error("the connection ended in order")
@@ -371,7 +371,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 		s.Reset(message.Cancel)
 	}
 	if n := c.ActiveStreams(); n != 0 {
-		t.Errorf("%d streams are left", n)
+		t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
 	}
 }
 
@@ -457,7 +457,7 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 	}
 	s.Reset(message.Cancel) // idempotent
 	if n := client.Stats().ResetsSent; n != 0 {
-		t.Errorf("%d resets sent on a stream that was gone", n)
+		t.Errorf("ResetsSent for an already reset stream = %d resets sent on a stream that was gone, want 0", n)
 	}
 }
 

@@ -14,7 +14,7 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 		}
 	}
 	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
-		t.Error("there is no limit")
+		t.Error("rateLimitControlFrames() over the burst = nil, want an error")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
 	for range maxBonusTokens {
@@ -23,6 +23,6 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 		}
 	}
 	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
-		t.Error("what is earned has no bound")
+		t.Error("rateLimitControlFrames() over the maximum credit = nil, want an error")
 	}
 }

@@ -94,14 +94,15 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 		testutil.WaitFor(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
 		client.writer.mu.Unlock()
 		if err := <-wrote; err == nil {
-			t.Error("the head was written after the reset")
+			t.Error("WriteHead() after the reset succeeded, want an error")
 		}
 		<-reset
 	}
 	client.mu.Lock()
 	defer client.mu.Unlock()
 	if n := len(client.streams); n > 0 {
-		t.Errorf("the connection still knows %d streams that were given up", n)
+		t.Errorf("the connection tracks the connection still knows %d streams that were given up reset streams, want 0",
+			n)
 	}
 }
 
@@ -170,7 +171,7 @@ func TestResponseArrivingDuringResetDoesNotLeakMemory(t *testing.T) {
 	})
 	s.resetAfterDelay(message.Cancel)
 	if n := budget.QueuedBytes(); n != 0 {
-		t.Errorf("%d bytes stay in the budget", n)
+		t.Errorf("QueuedBytes() = %d bytes stay in the budget, want 0", n)
 	}
 }
 
@@ -201,7 +202,8 @@ func TestUploadBurstBeforeSettingsAck(t *testing.T) {
 		}
 		switch f := f.(type) {
 		case *http2.GoAwayFrame:
-			t.Fatalf("GOAWAY %v %q after %d answers and %d refusals", f.ErrCode, f.DebugData(), served, refused)
+			t.Fatalf("got GOAWAY %v %q after %d responses and %d refusals, want the connection kept",
+				f.ErrCode, f.DebugData(), served, refused)
 		case *http2.RSTStreamFrame:
 			if refused++; f.ErrCode != http2.ErrCodeRefusedStream {
 				t.Fatalf("stream %d is reset with %v", f.StreamID, f.ErrCode)

@@ -101,7 +101,7 @@ func FuzzServer(f *testing.F) {
 				t.Fatal("Serve does not return")
 			}
 			if n := c.ActiveStreams(); n != 0 {
-				t.Fatalf("%d streams are left", n)
+				t.Fatalf("ActiveStreams() = %d streams are left, want 0", n)
 			}
 			stats[i] = c.Stats()
 			// A handler is counted as finished before its unread data is
@@ -175,10 +175,11 @@ func FuzzClient(f *testing.F) {
 			t.Fatal("a stream hangs")
 		}
 		if n := c.ActiveStreams(); n != 0 {
-			t.Errorf("%d streams are left", n)
+			t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
 		}
 		if budget.RecvWindowGrowthBytes() != 0 || budget.QueuedBytes() != 0 {
-			t.Errorf("left in the budget: %d, %d", budget.RecvWindowGrowthBytes(), budget.QueuedBytes())
+			t.Errorf("budget holds %d bytes of window growth and %d queued, want 0 and 0",
+				budget.RecvWindowGrowthBytes(), budget.QueuedBytes())
 		}
 	})
 }

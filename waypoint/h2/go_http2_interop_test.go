@@ -193,7 +193,7 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, end := readHead(t, s); first.Status != 103 || end {
-		t.Errorf("first head: %d", first.Status)
+		t.Errorf("first status = first head: %d, want 103 with the stream open", first.Status)
 	}
 	final, end := readHead(t, s)
 	saw, _ := final.Get("x-saw")

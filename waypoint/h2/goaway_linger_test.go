@@ -75,7 +75,7 @@ func wantGoAwayThenEOF(t *testing.T, r io.Reader) {
 		frame, err := f.ReadFrame()
 		if err != nil {
 			if !sawGoAway || !errors.Is(err, io.EOF) {
-				t.Errorf("it ended with %v, GOAWAY %v", err, sawGoAway)
+				t.Errorf("ReadFrame() = %v with GOAWAY seen = %v, want EOF after GOAWAY", err, sawGoAway)
 			}
 			return
 		}

@@ -51,7 +51,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 			o.headerEncoder.writeRequest(&h)
 			got, err := d.DecodeFull(o.buf.b)
 			if err != nil {
-				t.Fatalf("seed %d, head %d: %v", seed, i, err)
+				t.Fatalf("seed %d: decoding header block %d: %v", seed, i, err)
 			}
 			o.buf.b = o.buf.b[:0]
 			if len(got) != len(want) {
@@ -89,7 +89,7 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 		}
 	}
 	if known < 4 {
-		t.Errorf("the memo knows %d of 6 fields", known)
+		t.Errorf("the index cache has the memo knows %d of 6 fields of 6 fields, want at least 4", known)
 	}
 	h.Fields.AppendByID(header.Authorization, "secret")
 	o.buf.b = o.buf.b[:0]

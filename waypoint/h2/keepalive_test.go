@@ -101,7 +101,7 @@ func TestMaxConnectionAgeStopsNewStreams(t *testing.T) {
 				readHead(t, s)
 				time.Sleep(50 * time.Second)
 				if !client.CanOpenStream() {
-					t.Error("it is not old yet")
+					t.Error("CanOpenStream() before the maximum age = false, want true")
 				}
 				time.Sleep(time.Hour)
 				if _, err := client.Open(); !errors.Is(err, ErrGoAway) {

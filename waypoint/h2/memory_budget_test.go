@@ -36,7 +36,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 		if b != nil && (b.RecvWindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
-			t.Errorf("left in the budget: %d grown, %d queued", b.RecvWindowGrowthBytes(), b.QueuedBytes())
+			t.Errorf("budget holds %d bytes of window growth and %d queued, want 0 and 0",
+				b.RecvWindowGrowthBytes(), b.QueuedBytes())
 		}
 	}
 	roomy, tight := NewBudget(64<<20), NewBudget(1<<20)
@@ -54,7 +55,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	}
 	half(1 << 14)
 	if w.size != 1<<16 {
-		t.Errorf("window %d: a quarter of it waits to be read, so it is the reader that is slow", w.size)
+		t.Errorf("window with a slow reader = window %d: a quarter of it waits to be read, so it is the reader that "+
+			"is slow, want 65536 unchanged", w.size)
 	}
 	for range 20 {
 		half(0)
@@ -67,7 +69,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		half(0)
 	}
 	if w.size != lowMemoryWindowSize || tight.RecvWindowGrowthBytes() != 0 {
-		t.Errorf("window %d, grown %d: it must shrink", w.size, tight.RecvWindowGrowthBytes())
+		t.Errorf("window = %d with %d bytes of growth, want %v and 0",
+			w.size, tight.RecvWindowGrowthBytes(), lowMemoryWindowSize)
 	}
 	tight.addUnreadReceivedBytes(600 << 10)
 	if !tight.isExhausted() {
@@ -86,7 +89,7 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	var h message.Head
 	_, err := s.ReadHead(&h)
 	if n := overloadCalls.Load(); n != 1 {
-		t.Errorf("told of %d refused streams", n)
+		t.Errorf("the overload callback ran told of %d refused streams times, want 1", n)
 	}
 	var e *message.ResetError
 	if !errors.As(err, &e) || !e.IsRefusedStream() || server.Stats().StreamsRefused != 1 {

@@ -62,7 +62,7 @@ func TestOnlyTunnelDataStaysReadableAfterReset(t *testing.T) {
 		var h message.Head
 		_, err := s.ReadHead(&h)
 		if (err == nil) != (want != "") {
-			t.Errorf("%s: the head: %v", request.Method, err)
+			t.Errorf("%s: ReadHead() = %v, want success = %v", request.Method, err, want != "")
 		}
 		b, err := io.ReadAll(s)
 		var e *message.ResetError

@@ -109,8 +109,8 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 					return int(time.Since(began) / (2 * time.Duration(oneWayDelay.Load())))
 				}
 				if n := upload(); n > 20 && c.from > time.Millisecond {
-					t.Errorf("32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until "+
-						"they have grown", n)
+					t.Errorf("32 MiB took 32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until "+
+						"they have grown round trips, want at most 20 (8 with 4 MiB windows, plus their growth)", n)
 				}
 				oneWayDelay.Store(int64(c.to / 2))
 				// A fast upload may finish before enough PINGs have been

@@ -285,8 +285,8 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
 		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
 			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
-			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,
-				w.bytesWritten, s)
+			sc.t.Errorf("Stats() = %+v with closed = %v, want it closed with %d bytes read and %d written",
+				s, w.closed, w.bytesRead, w.bytesWritten)
 		}
 	})
 }

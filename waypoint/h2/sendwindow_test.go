@@ -143,7 +143,7 @@ func (c *manualFlowControlClient) nextDataFrame(description string) *http2.DataF
 		}
 	case <-time.After(10 * time.Second):
 	}
-	c.t.Fatal("did not come: " + description)
+	c.t.Fatalf("did not receive %s", description)
 	return nil
 }
 

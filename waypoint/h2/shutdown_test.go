@@ -88,7 +88,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		}
 		for id := uint32(1); id <= 9; id += 2 {
 			if !responded[id] {
-				t.Errorf("stream %d is not answered", id)
+				t.Errorf("stream stream %d is not answered got no response, want one", id)
 			}
 		}
 		if err := <-ended; err != nil {
@@ -122,7 +122,7 @@ func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
 	}
 	client.Shutdown(0)
 	if client.CanOpenStream() {
-		t.Error("it takes new streams")
+		t.Error("CanOpenStream() after Shutdown = true, want false")
 	}
 	if err := s.WriteHead(getRequest("/"), true); err != nil {
 		t.Fatal(err)
@@ -154,6 +154,6 @@ func TestStreamOpenedBeforeCloseIsRetriable(t *testing.T) {
 		t.Error(err)
 	}
 	if n := client.ActiveStreams(); n != 0 {
-		t.Errorf("%d streams are left", n)
+		t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
 	}
 }

@@ -39,7 +39,7 @@ func TestPseudoHeaderValidCharacters(t *testing.T) {
 				t.Errorf("%s: %q first: %v", name, one, got)
 			}
 			if got := c.valid(c.first[:1] + one); got != strings.Contains(c.rest, one) {
-				t.Errorf("%s: %q behind it: %v", name, one, got)
+				t.Errorf("%s: valid with %q as the second byte = %v, want %v", name, one, got, !got)
 			}
 		}
 	}

@@ -91,8 +91,9 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 ||
 			p.ConnLimit.openConns.Load() != 0 ||
 			n.pendingCount != 0 || len(n.pendingByClientIP) != 0 {
-			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(),
-				len(p.Conns()), p.ConnLimit.openConns.Load(), n.pendingCount, len(n.pendingByClientIP))
+			t.Errorf("%d active, %d tracked, %d counted and %d pending connections of %d clients remain, want none",
+				p.Stats.Active.Load(), len(p.Conns()), p.ConnLimit.openConns.Load(), n.pendingCount,
+				len(n.pendingByClientIP))
 		}
 	})
 }
@@ -248,7 +249,7 @@ func TestServeReturnsWhenListenerCloses(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
 		_ = p.Close()
 		if time.Sleep(time.Second); len(p.serveErr) == 0 {
-			p.t.Error("Serve goes on")
+			p.t.Error("Serve() is still running after the listener closed, want it to return")
 		}
 	})
 }

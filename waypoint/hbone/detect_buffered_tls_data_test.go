@@ -24,7 +24,7 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 			server, client := newTLSPair(t)
 			conn := FromNetConn(client).(*TLSConn)
 			if conn.CanReadWithoutBlocking() {
-				t.Error("nothing came")
+				t.Error("CanReadWithoutBlocking() without data = true, want false")
 			}
 			for _, w := range c.writes {
 				if _, err := server.Write([]byte(w)); err != nil {
@@ -49,7 +49,7 @@ func TestTLSConnStillWorksAfterPollingForData(t *testing.T) {
 	conn := FromNetConn(client).(*TLSConn)
 	for range 3 {
 		if conn.CanReadWithoutBlocking() {
-			t.Fatal("nothing came")
+			t.Fatal("CanReadWithoutBlocking() without data = true, want false")
 		}
 		if _, err := conn.Write([]byte("ask")); err != nil {
 			t.Fatal(err)

@@ -130,7 +130,7 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := hbone.Connect(ctx, s, "10.0.0.1:1", nil, false); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("no answer: %v", err)
+		t.Errorf("Connect() without a response = no answer: %v, want DeadlineExceeded", err)
 	}
 	if n := a.Stats.Active.Load(); n != 1 {
 		t.Errorf("%d connections", n)
@@ -179,7 +179,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 	defer cancel()
 	if err := tls.Client(hbone.ToNetConn(silent),
 		&tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx); err == nil {
-		t.Error("a handshake with nobody succeeded")
+		t.Error("the handshake with a silent peer succeeded, want an error")
 	}
 }
 
@@ -208,7 +208,7 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 		}
 	}
 	if raw, _ := net.Pipe(); hbone.PeerInfoOf(hbone.FromNetConn(hbone.TLSClient(raw, &tls.Config{}))) != nil {
-		t.Error("TLS without a tunnel was told something")
+		t.Error("PeerInfoOf() for TLS outside a tunnel returned a value, want nil")
 	}
 }
 
@@ -262,7 +262,7 @@ func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 		CanReadWithoutBlocking() bool
 	})
 	if conn.CanReadWithoutBlocking() {
-		t.Error("nothing came")
+		t.Error("CanReadWithoutBlocking() without data = true, want false")
 	}
 
 	if _, err := server.Write([]byte("x")); err != nil {
@@ -270,7 +270,7 @@ func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 	}
 	testutil.WaitFor(t, "Readable to report the byte", conn.CanReadWithoutBlocking)
 	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.CanReadWithoutBlocking() {
-		t.Errorf("after it was read: %v", err)
+		t.Errorf("Read() = after it was read: %v, want nil and then nothing readable", err)
 	}
 	_ = server.Close()
 	testutil.WaitFor(t, "Readable to report the close", conn.CanReadWithoutBlocking)
@@ -316,18 +316,18 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 		for range 3 {
 			conn, err := openTunnel(t, c, "10.0.0.1:80")
 			if err != nil {
-				t.Fatalf("a connection that came %s: %v", name, err)
+				t.Fatalf("connection opened %s: CONNECT failed: %v", name, err)
 			}
 			_ = conn.CloseWrite()
 			if _, err := io.ReadAll(conn); err != nil {
-				t.Errorf("a connection that came %s: %v", name, err)
+				t.Errorf("connection opened %s: ReadAll() failed: %v", name, err)
 			}
 		}
 	}
 	for name, c := range conns {
 		testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpenStream() })
 		if d := time.Since(began); d < grace {
-			t.Errorf("GOAWAY to a connection that came %s came after %v", name, d)
+			t.Errorf("connection opened %s: GOAWAY arrived after %v, want at least %v", name, d, grace)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 		t.Errorf("second x-own = %q", v)
 	}
 	if _, ok := f.NthValue("x-own", 2); ok {
-		t.Error("there is no third x-own")
+		t.Error(`NthValue("x-own", 2) found a value, want none`)
 	}
 
 	f.Set(Cookie, "c=3")
@@ -44,7 +44,7 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	f.DelByName("x-own")
 	f.Del(Cookie)
 	if f.Len() != 0 {
-		t.Errorf("left over: %v", f.All())
+		t.Errorf("remaining headers = left over: %v, want none", f.All())
 	}
 }
 

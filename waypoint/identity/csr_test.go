@@ -303,7 +303,7 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 	_, err := src.renew(t.Context(), store)
 	wantError(t, err, "check for clock skew")
 	if store.Ready(WorkloadCertSecretName) {
-		t.Error("a bad answer reached the store")
+		t.Error("the store is ready after an invalid response, want not ready")
 	}
 }
 
@@ -359,7 +359,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	_, err := src.renew(ctx, store)
 	wantError(t, err, "certificate signed by unknown authority")
 	if ca.requestCount() != 0 {
-		t.Error("the token went to an unverified server")
+		t.Error("an unverified CA received a request, want none")
 	}
 	// The root file is read again for the next attempt.
 	writeFile(t, ca.ca.pem, cfg.RootDir, istiodRootFile)
@@ -402,7 +402,7 @@ func TestCSRKeyTypes(t *testing.T) {
 		block, _ := pem.Decode(csrPEM)
 		csr := testutil.Must(x509.ParseCertificateRequest(block.Bytes))
 		if csr.URIs[0].String() != waypointID {
-			t.Errorf("%+v asks for %v", kind, csr.URIs)
+			t.Errorf("%+v: CSR URIs = %v, want %v", kind, csr.URIs, waypointID)
 		}
 		var got string
 		switch k := csr.PublicKey.(type) {

@@ -237,7 +237,7 @@ func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 				wantError(t, (<-listening).Close(), "")
 			}
 			if left := testutil.Must(os.ReadDir(dir)); len(left) > 0 {
-				t.Errorf("left behind: %v", left)
+				t.Errorf("leftover files = left behind: %v, want none", left)
 			}
 		})
 	}

@@ -20,7 +20,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	var changes atomic.Int64
 	cancel := s.Subscribe(func(name string) {
 		if name != "kubernetes://ns/cred" {
-			t.Errorf("told of %q", name)
+			t.Errorf("changed secret = told of %q, want kubernetes://ns/cred", name)
 		}
 		changes.Add(1)
 	})
@@ -74,7 +74,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	s.RetainXDSSecrets(nil)
 	wantError(t, s.SecretError("kubernetes://ns/cred"), "removed by the control plane")
 	if changes.Load() != 2 {
-		t.Error("the end was not told")
+		t.Errorf("got %v change notifications after the removal, want 2", changes.Load())
 	}
 	wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v1", sec), "")
 	wantError(t, s.SecretError("kubernetes://ns/cred"), "")
@@ -98,7 +98,7 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	}
 	wantError(t, s.SetExtraTrustAnchors([]string{string(b.pem)}), "")
 	if s.Ready(TrustBundleSecretName) {
-		t.Error("extra anchors alone made a trust bundle")
+		t.Error("the trust bundle is ready with only extra anchors, want not ready")
 	}
 	wantError(t, s.SetTrustAnchors(a.pem), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 2 {
@@ -215,6 +215,6 @@ func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s.Close() // closing twice is allowed
 	<-s.watcher.done
 	if !s.Ready(WorkloadCertSecretName) {
-		t.Error("the secrets are gone")
+		t.Error("Ready() after Close = false, want the secrets kept")
 	}
 }

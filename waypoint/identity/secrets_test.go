@@ -246,7 +246,8 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw),
 		block("X509 CERTIFICATE", ca.cert.Raw)))
 	if err != nil || len(certs) != 3 || len(skipped) != 1 || !strings.HasPrefix(skipped[0], "certificate 2 (SHA-256 ") {
-		t.Errorf("%d roots, left out %q, %v", len(certs), skipped, err)
+		t.Errorf("parseRoots() = %d roots, skipped %q, %v, want 3 roots and certificate 2 skipped",
+			len(certs), skipped, err)
 	}
 	_, _, err = parseRoots(odd)
 	wantError(t, err, "invalid version")

@@ -52,7 +52,7 @@ func TestHBONEPortChecksCertificateALPNAndSNI(t *testing.T) {
 			_, _, err, seen := runHandshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
 			if (seen != nil) != (c.err != "") {
-				t.Errorf("the client sees %v", seen)
+				t.Errorf("client error = the client sees %v, want an error = %v", seen, c.err != "")
 			}
 		})
 	}
@@ -80,7 +80,7 @@ func TestSecretExpiresWithLeafOrEarliestRoot(t *testing.T) {
 		}
 	}
 	if _, ok := (SecretStatus{}).Expiry(); ok {
-		t.Error("nothing has an end")
+		t.Error("Expiry() of an empty status is set, want none")
 	}
 }
 

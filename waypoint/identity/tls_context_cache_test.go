@@ -36,7 +36,7 @@ func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 		time.Sleep(time.Hour)
 		client("new") // adding a context evicts idle ones
 		if client("used") != used {
-			t.Error("a context went within its hour")
+			t.Error("a context was evicted within an hour of use, want it kept")
 		}
 		time.Sleep(time.Second)
 		client("newer")
@@ -82,7 +82,7 @@ func TestWaitForSecrets(t *testing.T) {
 					t.Errorf("waited %v, want %v", d, c.waits)
 				}
 				if len(s.subscribers) > 0 {
-					t.Error("it still listens to the store")
+					t.Error("a subscriber remains after the wait, want none")
 				}
 			})
 		})
@@ -350,6 +350,6 @@ func TestPeerIdentityPrefersSPIFFEURI(t *testing.T) {
 	c := ca.issueChain(t, leafSpec{uris: []string{clientID}})[0]
 	c.URIs[0].Host = "other.local"
 	if got := certIdentity(c); got != "" {
-		t.Errorf("names that disagree come to %q", got)
+		t.Errorf(`certIdentity() with conflicting names = names that disagree come to %q, want ""`, got)
 	}
 }

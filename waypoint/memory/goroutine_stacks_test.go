@@ -36,7 +36,7 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 		}
 	}
 	if now := k.maxConcurrentRequests.Load(); now > before-tunnels/4 {
-		t.Errorf("there is room for %d requests, and was for %d without the tunnels", now, before)
+		t.Errorf("request limit with tunnels = %d, want well below the initial %d", now, before)
 	}
 }
 

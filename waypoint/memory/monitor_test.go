@@ -40,7 +40,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	begin := func() (n int64) {
 		for ; k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr); n++ {
 			if n > limit/(32<<10) {
-				t.Fatal("there is always room")
+				t.Fatalf("admitted %v requests, want a rejection within the memory limit", n)
 			}
 		}
 		inFlight.Add(-1)
@@ -58,12 +58,13 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r.measureMemoryLocked()
 	r.mu.Unlock()
 	if n := begin(); n != limit/bytesPerGuaranteedRequest {
-		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/bytesPerGuaranteedRequest)
+		t.Errorf("admitted %d requests without free memory, want %d", n, limit/bytesPerGuaranteedRequest)
 	}
 	r.SetLimit(2 * limit) // simulate resizing the pod
 	inFlight.Store(0)
 	if n := begin(); n < 2*limit/bytesPerGuaranteedRequest {
-		t.Errorf("%d may begin after there has come memory", n)
+		t.Errorf("admitted %d may begin after there has come memory requests after memory was freed, want at least %v",
+			n, 2*limit/bytesPerGuaranteedRequest)
 	}
 	r.SetLimit(limit)
 	inFlight.Store(limit / bytesPerGuaranteedRequest)
@@ -71,7 +72,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	others = 10
 	time.Sleep(minTimeBetweenTunnelCounts)
 	if !k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr) {
-		t.Error("one that others had to make room for is refused")
+		t.Error("a request that others made room for was rejected, want it admitted")
 	}
 }
 
@@ -101,11 +102,11 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	// held.
 	r.mu.Lock()
 	if len(reported) != 3 || reported[2] != 16 {
-		t.Errorf("told of %v", reported)
+		t.Errorf("reported values = told of %v, want three, ending with 16", reported)
 	}
 	r.mu.Unlock()
 	var none *AdmissionLimiter
 	if !none.AdmitIfMemoryAvailable(1<<40, testClientAddr) {
-		t.Error("refused by nobody")
+		t.Error("a limiter without a limit rejected a request, want it admitted")
 	}
 }

@@ -48,7 +48,7 @@ func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 		}
 	}
 	if _, ok := ReadChunkZeroCopy(nil, 10); ok {
-		t.Error("a block of nobody")
+		t.Error("ReadChunkZeroCopy(nil) = true, want false")
 	}
 }
 

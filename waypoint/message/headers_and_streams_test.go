@@ -27,7 +27,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 		}
 	}
 	if _, ok := h.NthHeaderValue(":path", 1); ok {
-		t.Error("there is one path")
+		t.Error(`NthHeaderValue(":path", 1) found a value, want none`)
 	}
 
 	var c Head

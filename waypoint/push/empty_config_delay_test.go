@@ -66,7 +66,7 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &emptyConfigDelayer{log: slog.New(slog.DiscardHandler), delay: delayBeforeApplyingEmptyConfig}
 				if w.computeRemainingDelay(full, full, 1) != 0 || len(w.describeDelayedConfig()) != 0 {
-					t.Fatal("a configuration that is whole is held back")
+					t.Fatal("a complete config was delayed, want it applied at once")
 				}
 				if wait := w.computeRemainingDelay(full, c.next, 1); wait != delayBeforeApplyingEmptyConfig ||
 					len(w.describeDelayedConfig()) != 1 {

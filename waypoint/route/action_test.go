@@ -183,7 +183,7 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	r := compileRouteAllowingWarnings(t,
 		`route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
-		t.Errorf("policies that name nothing: %+v", got)
+		t.Errorf("HashPolicies = policies that name nothing: %+v, want empty policies dropped", got)
 	}
 }
 

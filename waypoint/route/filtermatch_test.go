@@ -103,7 +103,7 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if got := of("other", nil); got != nil {
-		t.Errorf("of a filter that is not there: %v", got)
+		t.Errorf("configs of an unknown filter = of a filter that is not there: %v, want nil", got)
 	}
 	if cfg, _, err = Compile(rc, Options{}); err != nil || of("cors", nil) != nil {
 		t.Errorf("without filters: %+v, %v", cfg, err)

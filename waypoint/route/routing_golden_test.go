@@ -90,7 +90,7 @@ func runFixture(t *testing.T, name string) {
 		switch b.kind {
 		case "config":
 			if fail != nil {
-				t.Errorf("%s: a configuration failed and the fixture does not expect it: %v", name, fail)
+				t.Errorf("%s: unexpected compile error: %v", name, fail)
 			}
 			cfg, notes, fail = compileYAML(t, got)
 		case "error":
@@ -113,7 +113,7 @@ func runFixture(t *testing.T, name string) {
 		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.comment, b.kind, got)
 	}
 	if fail != nil {
-		t.Errorf("%s: a configuration failed and the fixture does not expect it: %v", name, fail)
+		t.Errorf("%s: unexpected compile error: %v", name, fail)
 	}
 	if golden.Updating() {
 		if err := os.WriteFile(name, []byte(strings.TrimSuffix(out.String(), "\n")), 0o644); err != nil {

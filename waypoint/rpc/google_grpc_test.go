@@ -88,6 +88,6 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 		t.Errorf(`Call() = %v, %v, want "a", nil`, response, err)
 	}
 	if m.Get(s.Cluster) != nil {
-		t.Error("it is among the clusters")
+		t.Error("Get() found a cluster for the direct target, want none")
 	}
 }

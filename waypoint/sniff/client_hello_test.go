@@ -232,7 +232,7 @@ func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 		}
 	}
 	if _, _, err := inspectHello(nil, 1); !errors.Is(err, io.EOF) {
-		t.Errorf("a client that says nothing: %v", err)
+		t.Errorf("inspectHello() without data = a client that says nothing: %v, want EOF", err)
 	}
 }
 
@@ -288,7 +288,7 @@ func FuzzHello(f *testing.F) {
 		}
 		for _, readSize := range []int{1, 7} {
 			if h, _, _ := inspectHello(in, readSize); h != whole {
-				t.Errorf("at once it is %+v, in pieces of %d %+v", whole, readSize, h)
+				t.Errorf("result in reads of %d bytes = %+v, want %+v", readSize, h, whole)
 			}
 		}
 		if whole.DetectionResult == UnreadableHello {
@@ -299,7 +299,7 @@ func FuzzHello(f *testing.F) {
 			&tls.Config{MinVersion: tls.VersionTLS12,
 				GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
 					if name := LowercaseSNI(i.ServerName); whole.DetectionResult != TLS || whole.ServerName != name {
-						t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
+						t.Errorf("inspectHello() = %+v, want TLS with the name that crypto/tls parsed, %q", whole, name)
 					}
 					return nil, understood
 				}}).Handshake()

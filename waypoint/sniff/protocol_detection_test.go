@@ -88,14 +88,14 @@ func FuzzProtocol(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		whole, read, err := detectProtocol(string(in), len(in)+1)
 		if !bytes.HasPrefix(in, read) {
-			t.Fatalf("%q is not what came", read)
+			t.Fatalf("detectProtocol() read %q is not what came, want a prefix of the input", read)
 		}
 		if (err != nil) != (len(in) == 0 || errors.Is(err, errFirstLineTooLong)) {
 			t.Fatalf("%d bytes: %v", len(in), err)
 		}
 		for _, readSize := range []int{1, 7} {
 			if p, _, _ := detectProtocol(string(in), readSize); p != whole {
-				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, readSize, p)
+				t.Errorf("protocol in reads of %d bytes = %v, want %v", readSize, p, whole)
 			}
 		}
 		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in),

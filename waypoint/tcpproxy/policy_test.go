@@ -52,7 +52,8 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			if calls++; c.HasPassedAllNetworkFilters || c.LogFieldsToCollect != telemetry.WantReasons {
-				m.t.Errorf("the filter sees %+v", c)
+				m.t.Errorf("connection in the filter = the filter sees %+v, want a first check that collects reasons",
+					c)
 			}
 			return nil
 		}))

@@ -196,7 +196,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		"one, unless more are configured": func(m *testMesh) {
 			m.tunnelDelays[one] = -1
 			if m.startSession(); len(m.dialedPods) != 1 {
-				m.t.Errorf("asked %v", m.dialedPods)
+				m.t.Errorf("dialed pods = asked %v, want one", m.dialedPods)
 			}
 		},
 		"the third one serves": func(m *testMesh) {
@@ -207,7 +207,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
 			if m.checkTranscriptsAndAccessLog("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
-				m.t.Errorf("asked %v", m.dialedPods)
+				m.t.Errorf("dialed pods = asked %v, want %v, %v and %v", m.dialedPods, one, two, three)
 			}
 		},
 		"a connection ends a row of failures": func(m *testMesh) {
@@ -237,7 +237,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.startSession()
 			m.client.Reset(message.Cancel)
 			if synctest.Wait(); len(m.accessLogRecords) != 1 {
-				m.t.Error("it is still waited for")
+				m.t.Errorf("got %v access log records, want 1 for the ended session", len(m.accessLogRecords))
 			}
 			ejected(m, 0)
 		},
@@ -450,10 +450,11 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 			t.Errorf("the other side is blamed: %v", err)
 		})
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
-			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
+			t.Errorf("%q: got %d and %d resets with %d bytes unread, want 1, 1 and %v",
+				c.prefix, down.resets, up.resets, from.reader.Len(), c.left)
 		}
 		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.reasonClosedByProxy != nil {
-			t.Error("it ends twice")
+			t.Error("a second abort() reset the session or changed its reason, want no effect")
 		}
 	}
 }

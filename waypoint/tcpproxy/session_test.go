@@ -344,7 +344,8 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		s.ProxyUntilClosed(nil) // if admitted, it fails with no cluster
 		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
-			t.Errorf("%v: begun %t, asked %d and %d times", result, begun, first.callCount, second.callCount)
+			t.Errorf("%v: started = %t with %d and %d checks, want a start only if allowed, and one check each",
+				result, begun, first.callCount, second.callCount)
 		}
 		if result == nil {
 			if d := s.runFilters(chain); d != nil {
@@ -366,7 +367,7 @@ func TestInvalidClientHelloRejectedOnlyIfPolicyUsesSNI(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		s := (&SharedSessionState{}).NewSession(nil, &filter.Conn{UnreadableClientHello: true}, nil)
 		if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{}, ReadsServerName: reads}); (d != nil) != reads {
-			t.Errorf("a policy asks for the name: %t, %+v", reads, d)
+			t.Errorf("ReadsServerName = %t: denial = %+v, want a denial only if true", reads, d)
 		}
 	}
 }

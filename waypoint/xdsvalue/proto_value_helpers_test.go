@@ -12,10 +12,10 @@ import (
 
 func TestDefaultAppliesToUnsetValueButNotToZero(t *testing.T) {
 	if ValueOr(wrapperspb.UInt32(0), 7) != 0 || ValueOr((*wrapperspb.UInt32Value)(nil), 7) != 7 {
-		t.Error("a number that is zero is not told from one that is not set")
+		t.Error("ValueOr() does not distinguish zero from unset, want 0 and the default")
 	}
 	if DurationOr(durationpb.New(0), time.Second) != 0 || DurationOr(nil, time.Second) != time.Second {
-		t.Error("a duration that is zero is not told from one that is not set")
+		t.Error("DurationOr() does not distinguish zero from unset, want 0 and the default")
 	}
 }
 

@@ -60,7 +60,8 @@ func TestDecodeAppliesDefaults(t *testing.T) {
 		t.Errorf("identity %s", id)
 	}
 	if !got.Healthy || got.HostNetwork || got.WorkloadType != Deployment {
-		t.Errorf("zero values mean something else: %+v", got)
+		t.Errorf("Decode() = zero values mean something else: %+v, want a healthy Deployment without host networking",
+			got)
 	}
 }
 
@@ -111,7 +112,7 @@ func FuzzDecode(f *testing.F) {
 		m := dynamicpb.NewMessage(desc)
 		if libErr := proto.Unmarshal(b, m); libErr != nil {
 			if err == nil {
-				t.Fatalf("accepted, but protobuf says: %v", libErr)
+				t.Fatalf("Decode() succeeded, want protobuf's error: accepted, but protobuf says: %v", libErr)
 			}
 			return
 		}
@@ -143,7 +144,7 @@ func FuzzDecode(f *testing.F) {
 			"zone":            {got.Zone, zone},
 		} {
 			if pair[0] != pair[1] {
-				t.Errorf("%s: %v, protobuf says %v", name, pair[0], pair[1])
+				t.Errorf("%s = %v, want protobuf's %v", name, pair[0], pair[1])
 			}
 		}
 	})

@@ -78,6 +78,7 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 		}
 	}
 	if all := len(policies) * len(policies); found < 2*len(policies) || candidates > all/2 {
-		t.Errorf("%d cover another one, %d candidates of %d: the test says little", found, candidates, all)
+		t.Errorf("got %d redundant rules and %d candidates among %d pairs, want at least %v and at most half",
+			found, candidates, all, 2*len(policies))
 	}
 }

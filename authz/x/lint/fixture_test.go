@@ -47,7 +47,7 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
 	has := func(f lint.Finding) bool { return f.RuleID == id }
 	if !slices.ContainsFunc(bad, has) {
-		t.Errorf("not found; there are %v", bad)
+		t.Errorf("findings = not found; there are %v, want one of rule %v", bad, id)
 	}
 	for _, f := range good {
 		if has(f) {

@@ -60,7 +60,8 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 				t.Fatal(err)
 			}
 			if covers && mb.Match(q) && !ma.Match(q) {
-				t.Fatalf("said to cover, and does not: %v\n%v\n%v", &found.Queries[i], a.Constraints, b.Constraints)
+				t.Fatalf("the first rule is reported to cover the second, but does not match said to cover, and does "+
+					"not: %v\n%v\n%v", &found.Queries[i], a.Constraints, b.Constraints)
 			}
 			if reason != "" && mb.Match(q) {
 				t.Fatalf("%s, and this matches: %v\n%v", reason, &found.Queries[i], b.Constraints)
@@ -75,7 +76,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 	}
 	t.Logf("%d covered, %d contradictory", covered, contradictory)
 	if covered < 50 || contradictory < 50 {
-		t.Error("too few to tell")
+		t.Errorf("got %v covered and %v contradictory rules, want at least 50 of each", covered, contradictory)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestFixesResolveFindings(t *testing.T) {
 				if g.Severity != lint.Info && !slices.ContainsFunc(found, func(b lint.Finding) bool {
 					return b.RuleID == g.RuleID && b.Object == g.Object
 				}) {
-					t.Errorf("%s: after the fix %q of\n%v\nthere is\n%v", file, f.Fix, f, g)
+					t.Errorf("%s: fix %q of\n%v\ncaused a new finding:\n%v", file, f.Fix, f, g)
 				}
 			}
 			changes := diffDecisions(t, text, fixed)
@@ -68,7 +68,7 @@ func TestFixesResolveFindings(t *testing.T) {
 		}
 	}
 	if len(made) < 12 {
-		t.Errorf("fixes of %v: the test says little", made)
+		t.Errorf("tested fixes = fixes of %v: the test says little, want at least 12 rules", made)
 	}
 }
 

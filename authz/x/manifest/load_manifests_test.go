@@ -227,9 +227,9 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.DefinitionConflicts) != 1 ||
 		set.NonManifestInputCount != 6 ||
 		strings.Join(set.ExcludePatternsThatMatchedFiles, " ") != "old" {
-		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies),
-			len(set.Mesh.Workloads), set.DefinitionConflicts, set.NonManifestInputCount,
-			set.ExcludePatternsThatMatchedFiles)
+		t.Errorf("Load() = %d policies, %d workloads, conflicts %v, %d skipped and exclusions %v, want 1, 2, one "+
+			"conflict, 6 and [old]", len(set.Policies), len(set.Mesh.Workloads), set.DefinitionConflicts,
+			set.NonManifestInputCount, set.ExcludePatternsThatMatchedFiles)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {

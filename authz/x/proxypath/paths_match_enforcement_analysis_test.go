@@ -88,8 +88,8 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 					return e.Enforcer == istio.ByWaypoint && (e.Guards == s.Object || led && e.Guards == *s.Waypoint)
 				})
 				if decides != enforces {
-					t.Fatalf("seed %d: policy %s/%s for %v: on the way %v, enforced for it %v: %v\n%s", seed,
-						p.Namespace, p.Name, s.Object, decides, enforces, by, text)
+					t.Fatalf("seed %d: policy %s/%s for %v: on the path = %v, but enforced = %v: %v\n%s",
+						seed, p.Namespace, p.Name, s.Object, decides, enforces, by, text)
 				}
 				if decides {
 					counts[istio.ByWaypoint]++
@@ -98,6 +98,6 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 		}
 	}
 	if counts[istio.ByZtunnel] < 50 || counts[istio.ByWaypoint] < 50 {
-		t.Errorf("%v: the test says little", counts)
+		t.Errorf("cases by enforcer = %v: the test says little, want at least 50 each for ztunnel and waypoint", counts)
 	}
 }

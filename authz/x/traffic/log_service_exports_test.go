@@ -376,7 +376,7 @@ func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
 		paths = append(paths, op.Paths...)
 	}
 	if got := fmt.Sprint(paths); got != "[/api/cart /fruit/{*}]" {
-		t.Errorf("it allows %s", got)
+		t.Errorf("suggested paths = it allows %s, want /api/cart and one wildcard below /fruit", got)
 	}
 }
 

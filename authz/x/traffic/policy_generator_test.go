@@ -34,7 +34,7 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 		left += n
 	}
 	if left == 0 || left >= pages/2 {
-		t.Errorf("%d of %d requests are left out: %v", left, pages, s.SkippedByReason)
+		t.Errorf("skipped %d of %d requests (%v), want some but fewer than half", left, pages, s.SkippedByReason)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !strings.Contains(text.String()+"$", want) {
-			t.Errorf("with %s it writes\n%s", labels, text.String())
+			t.Errorf("with labels %s, the policy is\n%s\nwant it to contain %q", labels, text.String(), want)
 		}
 	}
 }

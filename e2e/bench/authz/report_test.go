@@ -80,7 +80,7 @@ func TestReport(t *testing.T) {
 		"own\n```", "library\n```",
 	} {
 		if !strings.Contains(text.String(), line) {
-			t.Errorf("there is no %q in\n%s", line, text.String())
+			t.Errorf("the report does not contain %q:\n%s", line, text.String())
 		}
 	}
 }
@@ -108,6 +108,6 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}
 	// A report without benchmark results must not pass.
 	if _, err := (&Report{EngineBenchmarkOutput: []byte("PASS\n")}).CheckTargets(); err == nil {
-		t.Error("no benchmark at all passes")
+		t.Error("CheckTargets() without benchmarks succeeded, want an error")
 	}
 }

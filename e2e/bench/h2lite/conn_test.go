@@ -104,7 +104,7 @@ func TestClientAgainstXNet(t *testing.T) {
 	}
 	for i, s := range k.responseStatuses {
 		if s != "200" {
-			t.Fatalf("answer %d is %s", i, s)
+			t.Fatalf("status of response %d = %s, want 200", i, s)
 		}
 	}
 	if len(k.responseStatuses) != requests || k.body.Len() != requests*size {

@@ -30,7 +30,8 @@ func TestBucketsAreContiguous(t *testing.T) {
 	for _, v := range []uint64{0, 1, 127, 128, 129, 255, 256, 257, 1 << 20, 1<<20 + 1, 1<<40 - 1, 1<<63 - 1} {
 		b := histogramBucketIndex(v)
 		if bucketUpperBound(b) < v || b > 0 && bucketUpperBound(b-1) >= v {
-			t.Errorf("%d is in bucket %d, which is from %d to %d", v, b, bucketUpperBound(b-1)+1, bucketUpperBound(b))
+			t.Errorf("value %d is in bucket %d, which covers %d to %d, want a bucket that contains the value",
+				v, b, bucketUpperBound(b-1)+1, bucketUpperBound(b))
 		}
 	}
 }
@@ -38,6 +39,6 @@ func TestBucketsAreContiguous(t *testing.T) {
 func TestEmptyHistogram(t *testing.T) {
 	var h Histogram
 	if got := h.Quantile(0.99); got != 0 {
-		t.Errorf("quantile of nothing is %v", got)
+		t.Errorf("Quantile(0.99) of an empty histogram = quantile of nothing is %v, want 0", got)
 	}
 }

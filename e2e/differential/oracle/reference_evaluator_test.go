@@ -75,7 +75,7 @@ func describeRequest(v *authz.Request, c *pair.ClientConnSettings) string {
 func TestInlineHeadersMatchAuthz(t *testing.T) {
 	for _, name := range oracle.InlineHeaders {
 		if !authz.OneLine(name) {
-			t.Errorf("authz does not know that %s is kept on one line", name)
+			t.Errorf("authz.OneLine(%q) = false, want true", name)
 		}
 	}
 	if authz.OneLine("cookie") || authz.OneLine("x-a") || !authz.OneLine("User-Agent") {

@@ -47,11 +47,12 @@ func TestShrink(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !faulty(got) {
-			t.Fatal("what is left does not fail")
+			t.Fatal("the shrunk case passes, want it to fail like the original")
 		}
 		if len(got.Request.HeaderLines) > 0 || got.Request.RequestTarget != "/%" || got.Request.Claims != nil ||
 			countPolicies(got.PolicySet) > 1 {
-			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.PolicySet), got.Request)
+			t.Errorf("stream %d: shrunk to %d policies and %+v, want one policy and a bare request for /%%",
+				i, countPolicies(got.PolicySet), got.Request)
 		}
 	}
 	if shrunk < 5 {

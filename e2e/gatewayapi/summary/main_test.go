@@ -32,6 +32,6 @@ func TestRenderPage(t *testing.T) {
 		}
 	}
 	if err := writeSummaryPage("page.md", t.TempDir()); err == nil {
-		t.Error("a page was made without reports")
+		t.Error("writeSummaryPage() without reports succeeded, want an error")
 	}
 }

@@ -57,7 +57,7 @@ func TestEnvoyStartsServesAndStops(t *testing.T) {
 	}
 	if resp, err := http.Get("http://" + addr + "/"); err == nil {
 		_ = resp.Body.Close()
-		t.Error("it still serves after Stop")
+		t.Error("GET after Stop succeeded, want an error")
 	}
 }
 

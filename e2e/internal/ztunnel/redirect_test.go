@@ -19,7 +19,7 @@ import (
 func TestRedirectKeepsOriginalDestination(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
-			t.Fatal("CI has to run this as root: it makes network namespaces")
+			t.Fatal("CI must run this test as root, because it creates network namespaces")
 		}
 		t.Skip("making network namespaces needs root")
 	}
@@ -63,6 +63,6 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := net.IP(to.Multiaddr[4:8]); !got.Equal(net.IPv4(10, 96, 0, 1)) {
-		t.Errorf("it was to go to %v", got)
+		t.Errorf("original destination = it was to go to %v, want 10.96.0.1", got)
 	}
 }

@@ -42,7 +42,7 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Fatal(err)
 	}
 	if link, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)); link != "..1" {
-		t.Errorf("an update without change made version %s", link)
+		t.Errorf("version after an identical update = an update without change made version %s, want ..1", link)
 	}
 	if err := writeVolumeAtomically(dir, volumeFileContentsByPath{"root.pem": []byte("two"), "sub/token": []byte("t")},
 		3); err != nil {
@@ -81,10 +81,10 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 		t.Errorf("picked key: %v, %v", got, err)
 	}
 	if _, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "none", Path: "x"})); err == nil {
-		t.Error("a key that is not there was picked")
+		t.Error("read() of a missing key succeeded, want an error")
 	}
 	if _, err = source.read(ctx, configMap("gone", false)); err == nil {
-		t.Error("a ConfigMap that is not there was read")
+		t.Error("read() of a missing ConfigMap succeeded, want an error")
 	}
 	if got, err = source.read(ctx, configMap("gone", true)); err != nil || len(got) != 0 {
 		t.Errorf("optional ConfigMap: %v, %v", got, err)
@@ -93,6 +93,6 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 		t.Errorf("empty volume: %v, %v", got, err)
 	}
 	if _, err = source.read(ctx, corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{}}); err == nil {
-		t.Error("a hostPath was taken for something known")
+		t.Error("read() of a hostPath volume succeeded, want an error")
 	}
 }

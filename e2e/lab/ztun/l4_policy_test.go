@@ -104,7 +104,7 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 		}
 	}
 	if (&MeshConfigStore{}).authorize(ConnInfoForAuthz{Destination: netip.AddrPortFrom(podIP, 80)}) == nil {
-		t.Error("a workload that istiod has not told of takes connections")
+		t.Error("authorize() for an unknown workload succeeded, want an error")
 	}
 }
 
@@ -133,10 +133,10 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	select {
 	case err := <-cut:
 		if err == nil {
-			t.Error("the tunnel gives bytes")
+			t.Error("Read() on the denied tunnel returned data, want an error")
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("the tunnel stays open")
+		t.Error("the denied tunnel is still open after 10s, want it closed")
 	}
 	if _, err := p.Connect(t.Context(),
 		app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // the error is not wrapped

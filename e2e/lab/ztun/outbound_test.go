@@ -106,7 +106,7 @@ func TestLookupHostResolvesServices(t *testing.T) {
 func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
-			t.Fatal("CI has to run this as root: it makes network namespaces")
+			t.Fatal("CI must run this test as root, because it creates network namespaces")
 		}
 		t.Skip("making network namespaces needs root")
 	}
@@ -183,6 +183,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	if authority, peers := <-authorities,
 		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {
-		t.Errorf("the waypoint was asked for %s by %q", authority, peers)
+		t.Errorf("the waypoint received CONNECT %s from %q, want 10.96.0.1:80 from %v",
+			authority, peers, clientSPIFFEID)
 	}
 }

@@ -89,7 +89,7 @@ func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 			}
 			body, err := io.ReadAll(resp.Body)
 			if err != nil || string(body) != "POST hello" {
-				t.Fatalf("answer %q, %v", body, err)
+				t.Fatalf(`response body = answer %q, %v, want "POST hello"`, body, err)
 			}
 			_ = resp.Body.Close() // the body has been read
 		}

@@ -523,7 +523,8 @@ func compareFaultLogs(
 			x, y := lab.Envoy.NormalizeLoopbackIPsInText(formatLoggedValue(a[op])),
 				lab.Waypoint.NormalizeLoopbackIPsInText(formatLoggedValue(b[op]))
 			if op == "RESPONSE_FLAGS" && x != f.envoyResponseFlags {
-				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyResponseFlags)
+				t.Errorf("%s: Envoy's response flags = %s, want %s from testdata/faults.txt",
+					f.name, x, f.envoyResponseFlags)
 			}
 			if x == y || known.MarkSeenIfExpected(f.name, op, x, y) {
 				continue

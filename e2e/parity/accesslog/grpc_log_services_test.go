@@ -249,7 +249,7 @@ func compareLogServiceEntries(
 		for _, logger := range []string{"http", "tcp", "otel"} {
 			envoyFields, waypointFields := fields(lab.Envoy, logger, f.name), fields(lab.Waypoint, logger, f.name)
 			if len(envoyFields) == 0 {
-				t.Errorf("%s: Envoy has sent nothing to %s", f.name, logger)
+				t.Errorf("%s: Envoy sent no entry to %s, want one", f.name, logger)
 			}
 			paths := map[string]bool{}
 			for path := range envoyFields {

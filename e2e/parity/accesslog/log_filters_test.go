@@ -103,7 +103,8 @@ func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 		}
 		if len(all) == 0 && !strings.HasPrefix(f.name, "none") ||
 			len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all") {
-			t.Errorf("filter %q says nothing: Envoy logs %d of %d requests", f.name, len(all), len(ports[lab.Envoy]))
+			t.Errorf("filter %q: Envoy logged %d of %d requests, want some but not all",
+				f.name, len(all), len(ports[lab.Envoy]))
 		}
 	}
 }

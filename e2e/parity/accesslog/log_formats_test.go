@@ -78,7 +78,7 @@ func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])],
 					lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
 				if envoyLine == "" {
-					t.Errorf("%s of %s: Envoy logs nothing", shape, name)
+					t.Errorf("%s of %s: Envoy logged no line, want one", shape, name)
 				}
 				if envoyLine != waypointLine {
 					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit,

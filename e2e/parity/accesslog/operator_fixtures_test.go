@@ -102,7 +102,7 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 				operator += "%"
 			}
 			if logValueNormalizers[class] == nil {
-				t.Fatalf("%s:%d: there is no class %q", operatorFixtureFile, i+1, class)
+				t.Fatalf("%s:%d: unknown class %q", operatorFixtureFile, i+1, class)
 			}
 			all = append(all, &formatOperatorFixture{
 				format: operator, nameOfOutputNormalizer: class, precedingCommentLines: above,

@@ -158,14 +158,14 @@ func compareFormatOperatorValues(
 			}
 			wantA, wantB := f.expectedLogValues(name)
 			if a != wantA {
-				t.Errorf("%s of %s: Envoy logs %s, %s says %s", f.format, name, a, operatorFixtureFile, wantA)
+				t.Errorf("%s of %s: Envoy logged %s, want %s from %s", f.format, name, a, wantA, operatorFixtureFile)
 			}
 			if b != wantB {
 				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
 			}
 		}
 		if len(f.waypointValueByRequest) > 0 && len(f.differenceReason) == 0 {
-			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFixtureFile)
+			t.Errorf("%s: the waypoint differs from Envoy, want a reason in %s", f.format, operatorFixtureFile)
 		}
 		// If the proxies agree in JSON, they must also agree in the other log
 		// forms.

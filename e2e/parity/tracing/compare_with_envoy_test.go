@@ -88,7 +88,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	}
 	known.CheckAllSeen(t)
 	if n := all[lab.Envoy].spanCount(); n < len(configs)*len(requests)/2 {
-		t.Errorf("Envoy made only %d spans for %d requests: the comparison says little", n, len(configs)*len(requests))
+		t.Errorf("Envoy reported %d spans for %d requests, want at least half as many spans",
+			n, len(configs)*len(requests))
 	}
 }
 

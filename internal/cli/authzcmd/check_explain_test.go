@@ -34,22 +34,23 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		explain, explained := runCommandAndDecodeCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
 		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
 			fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
-			t.Fatalf("seed %d: check says %d, %s: %s; explain %d, %s: %s\nwaypoint authz check %q\n%s", seed, checked,
-				check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
+			t.Fatalf("seed %d: check = %d, %s: %s, want the result of explain, %d, %s: %s\nwaypoint authz check %q\n%s",
+				seed, checked, check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
 		}
 		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok ||
 			checked != want {
 			t.Fatalf("seed %d: %q with exit code %d\n%s", seed, check.Decision, checked, text)
 		}
 		if got := decisionFromProxies(explain); got != "" && got != explain.Decision {
-			t.Fatalf("seed %d: the proxies say %s, and the verdict is %s\nwaypoint authz explain %q\n%s", seed, got,
-				explain.Decision, args, text)
+			t.Fatalf("seed %d: decision = %s, want the proxies' decision %s\nwaypoint authz explain %q\n%s",
+				seed, explain.Decision, got, args, text)
 		}
 		decisions[check.Decision]++
 	}
 	for _, decision := range []string{"ALLOW", "DENY", "DEPENDS"} {
 		if decisions[decision] < 10 {
-			t.Errorf("of 600 meshes %v: the test says little", decisions)
+			t.Errorf("decisions in 600 meshes = of 600 meshes %v: the test says little, want at least 10 of each",
+				decisions)
 		}
 	}
 }

@@ -121,8 +121,8 @@ spec:
 				got, code := runForStdout(t,
 					append([]string{"check", "-f", side.files, "--for", d.Targets[0]}, c.Flags...)...)
 				if code != want {
-					t.Errorf("diff says %s, check of %s with %s says %s", side.verdict, side.files,
-						strings.Join(c.Flags, " "), got)
+					t.Errorf("check of %s with %s = %s, want diff's verdict %s",
+						side.files, strings.Join(c.Flags, " "), got, side.verdict)
 				}
 			}
 		}

@@ -83,7 +83,7 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 				c.wanted, reasons[0])
 		}
 		if fields := fieldPathsForAttribute(spec.GetRules()[0], name, wants); len(fields) != 1 {
-			t.Errorf("%s: comes from the fields %v", c.rule, fields)
+			t.Errorf("%s: fieldPathsForAttribute() = %v, want one field", c.rule, fields)
 		}
 	}
 }

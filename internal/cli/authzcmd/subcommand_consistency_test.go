@@ -61,7 +61,7 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	}
 	for _, kind := range []string{"ALLOW", "DENY", "DEPENDS", "replay", "diff", "program"} {
 		if counts[kind] < 15 {
-			t.Errorf("%v: the test says little", counts)
+			t.Errorf("decision counts = %v: the test says little, want at least 15 of each", counts)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
 }
 
 func (m *subcommandConsistencyCase) failWithDecisionMismatch(format string, args ...any) {
-	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.randomSeed, m.wantDecision,
+	m.t.Errorf("seed %d: check decided %s, %s\nwaypoint authz check %s --for %s\n%s", m.randomSeed, m.wantDecision,
 		fmt.Sprintf(format, args...), m.generatedRequest.ShellArgs(), m.generatedRequest.TargetResource, m.meshYAML)
 }
 

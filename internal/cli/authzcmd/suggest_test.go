@@ -99,7 +99,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 			}
 			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", c.logLine())); replayed != code &&
 				strings.Contains(out, "name: "+c.service+"\n") {
-				t.Errorf("seed %d: %+v: replay says %d, check %d", seed, c, replayed, code)
+				t.Errorf("seed %d: %+v: exit status of replay = %d, want that of check, %d", seed, c, replayed, code)
 			}
 		}
 	}

@@ -32,7 +32,8 @@ func TestResultsWaitForTapEventThatArrivesAfterResponse(t *testing.T) {
 			d.UpdateResults(results)
 			if took := time.Since(began); results[0].Outcome != c.want ||
 				took > min(c.after, tapReportTimeout)+10*time.Millisecond {
-				t.Errorf("told after %v: %v after %v", c.after, results[0].Outcome, took)
+				t.Errorf("tap event after %v: outcome = %v after %v, want %v without further delay",
+					c.after, results[0].Outcome, took, c.want)
 			}
 		})
 	}

@@ -61,19 +61,20 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 			!slices.ContainsFunc(p.OmittedRequests, func(l OmittedRequests) bool {
 				return strings.Contains(l.Reason, reason)
 			}) {
-			t.Errorf("%d requests; left out: %v", len(p.Requests), p.OmittedRequests)
+			t.Errorf("planned %d requests and omitted %v, want all omitted for %q",
+				len(p.Requests), p.OmittedRequests, reason)
 		}
 	}
 	for _, r := range mustPlan(t, Options{Paths: []string{"/healthz"}}).Requests {
 		if r.Query.Path != "/healthz" {
-			t.Errorf("asks for %s", r.Query.Path)
+			t.Errorf("planned path = %q, want /healthz", r.Query.Path)
 		}
 	}
 	allowed, denied := 0, 0
 	for _, r := range mustPlan(t, Options{Paths: []string{"/cart/*"}}).Requests {
 		if !strings.HasPrefix(r.Query.Path, "/cart/") || strings.ContainsAny(r.Query.Path, "%") ||
 			strings.Contains(r.Query.Path, "..") {
-			t.Errorf("asks for %s", r.Query.Path)
+			t.Errorf("planned path = %q, want a plain path below /cart/", r.Query.Path)
 		}
 		if r.ExpectAllowed {
 			allowed++
@@ -86,7 +87,7 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	}
 	for _, r := range mustPlan(t, Options{ProbeServices: []string{"Service/shop/probe"}}).Requests {
 		if r.Service != "Service/shop/probe" {
-			t.Errorf("asks %s", r.Service)
+			t.Errorf("planned Service = %q, want Service/shop/probe", r.Service)
 		}
 	}
 }
@@ -156,13 +157,13 @@ func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	for _, r := range mustPlan(t, Options{SendAllRequests: true, ServiceAccounts: accounts}).Requests {
 		client := strings.Split(r.Query.ClientIdentity, "/")
 		if !slices.Contains(accounts, client[2]+"/"+client[4]) {
-			t.Errorf("%s is asked for", r.Query.ClientIdentity)
+			t.Errorf("planned client = %s is asked for, want one of %v", r.Query.ClientIdentity, accounts)
 		}
 		if r.ExpectAllowed {
 			allowed++
 		}
 	}
 	if allowed == 0 {
-		t.Error("nothing of what is allowed is tried")
+		t.Error("the plan has no allowed request, want at least one")
 	}
 }

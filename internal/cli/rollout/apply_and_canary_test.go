@@ -206,7 +206,7 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	}
 	if got := mutatingCommands(steps); !strings.Contains(got,
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
-		t.Errorf("the namespace's label stays:\n%s", got)
+		t.Errorf("commands:\nthe namespace's label stays:\n%s\nwant the namespace's label removed", got)
 	}
 	steps, _, err = Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
@@ -216,7 +216,8 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	steps, _, err = Apply(f,
 		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
-		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
+		t.Errorf("unenforced policies of a waypoint that stops serving Services = the waypoint no longer takes what "+
+			"is sent to Services, which loses %s, %v, want shop/read", got, err)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 		t.Errorf("issued to %v, want %s", leaf.URIs, waypointIdentity)
 	}
 	if left := time.Until(leaf.NotAfter); left > time.Hour || left < 59*time.Minute {
-		t.Errorf("valid for %s, asked for 1h", left)
+		t.Errorf("the certificate is valid for valid for %s, asked for 1h, want 1h", left)
 	}
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.RootCertPool(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {

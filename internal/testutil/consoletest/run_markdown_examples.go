@@ -72,8 +72,8 @@ func Run(t *testing.T, file, program string, main MainFunc, update bool) {
 			t.Fatal(err)
 		}
 	default:
-		t.Errorf("%s: the examples print something else; run with -update to see\n%s", filepath.Base(file),
-			firstDifference(got, string(raw)))
+		t.Errorf("output of the examples differs from %s (run with -update to rewrite it):\n%s",
+			filepath.Base(file), firstDifference(got, string(raw)))
 	}
 }
 

@@ -77,7 +77,7 @@ func TestFastServiceReachesMaxLimit(t *testing.T) {
 	}, now)
 	for range 20 {
 		if !g.tryAcquire(now) {
-			t.Fatal("no room for one request")
+			t.Fatal("tryAcquire() for one request = false, want true")
 		}
 		now = now.Add(time.Second)
 		g.release(now.Add(-5*time.Millisecond), now, true)

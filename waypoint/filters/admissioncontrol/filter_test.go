@@ -74,7 +74,7 @@ func TestRejectsUntilFailuresExpire(t *testing.T) {
 		}
 		time.Sleep(11 * time.Second)
 		if n := countRejected(404); n != 0 {
-			t.Errorf("%d of one that is well again", n)
+			t.Errorf("rejected %d of one that is well again requests after the failures expired, want 0", n)
 		}
 	})
 }

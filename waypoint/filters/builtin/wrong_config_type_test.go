@@ -14,27 +14,27 @@ func TestWrongConfigTypeIsRejected(t *testing.T) {
 	foreign := &durationpb.Duration{Seconds: 1}
 	for url, c := range r.HTTP {
 		if f, err := c.New("name", foreign); err == nil {
-			t.Errorf("%s: made of a duration: %v, %v", url, f, err)
+			t.Errorf("%s: compiling a Duration as the config = %v, %v, want an error", url, f, err)
 		}
 		if c.NewWithStatPrefix != nil {
 			if f, err := c.NewWithStatPrefix("prefix", "name", foreign); err == nil {
-				t.Errorf("%s: made of a duration: %v, %v", url, f, err)
+				t.Errorf("%s: compiling a Duration as the config = %v, %v, want an error", url, f, err)
 			}
 		}
 		if c.NewPerRouteConfig != nil {
 			if f, err := c.NewPerRouteConfig(foreign); err == nil {
-				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
+				t.Errorf("%s: compiling a Duration as the per-route config = %v, %v, want an error", url, f, err)
 			}
 		}
 		if c.NewPerRouteConfigAtLocation != nil {
 			if f, err := c.NewPerRouteConfigAtLocation("place", foreign); err == nil {
-				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
+				t.Errorf("%s: compiling a Duration as the per-route config = %v, %v, want an error", url, f, err)
 			}
 		}
 	}
 	for url, c := range r.Network {
 		if f, err := c.New("name", foreign); err == nil {
-			t.Errorf("%s, for connections: made of a duration: %v, %v", url, f, err)
+			t.Errorf("%s: compiling a Duration as the network config = %v, %v, want an error", url, f, err)
 		}
 	}
 }

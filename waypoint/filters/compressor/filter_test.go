@@ -229,7 +229,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	f.Request(x)
 	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
 	if f.(filter.ResponseHeaderFilter).Response(x); x.Response.Fields.Len() > 0 {
-		t.Errorf("where the route turns it off: %v", x.Response.Fields.All())
+		t.Errorf("response headers with the filter disabled on the route = where the route turns it off: %v, want none",
+			x.Response.Fields.All())
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")

@@ -25,21 +25,21 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	}
 	end(1)
 	if connect(4) == nil {
-		t.Error("one that is held before it is closed counts")
+		t.Error("Connect() was allowed while a rejected connection awaits its close, want a denial")
 	}
 	end(3)
 	end(4)
 	if connect(5) != nil {
-		t.Error("there is room again")
+		t.Error("Connect() below the limit was denied, want it allowed")
 	}
 	if f.Connect(&filter.Conn{ID: 6, HasPassedAllNetworkFilters: true}) != nil || len(f.openConns) != 2 {
-		t.Error("a session that was open before the filter came is left alone, and not counted")
+		t.Error("a session that predates the filter was denied or counted, want neither")
 	}
 	rechecked := &filter.Conn{ID: 7}
 	end(2)
 	for range 2 {
 		if f.Connect(rechecked) != nil || len(f.openConns) != 2 {
-			t.Error("a session that is looked at again counts once")
+			t.Error("a rechecked session was denied or counted twice, want it counted once")
 		}
 	}
 }

@@ -112,7 +112,7 @@ func TestAllowedQueryCharacters(t *testing.T) {
 			strict.WriteString(s)
 		}
 		if isQuerySafe(s) != isQuerySafe("a"+s) || needsNoURLEncoding(s) != needsNoURLEncoding("a"+s) {
-			t.Errorf("it matters where %q stands", s)
+			t.Errorf("the result for it matters where %q stands depends on its position, want the same result", s)
 		}
 	}
 	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +
@@ -209,7 +209,7 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
 	x.Record.Start = time.Now().Add(-time.Second)
 	if f.Request(x); x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
-		t.Error("measured for nobody")
+		t.Error("policy time was measured without a consumer, want zero times")
 	}
 	earlier := telemetry.At(time.Millisecond)
 	x.Record.Wanted, x.Record.Timing.PolicyStart = telemetry.WantPolicyTime, earlier

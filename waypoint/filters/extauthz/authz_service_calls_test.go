@@ -225,7 +225,8 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 	checks := make(chan string, 1)
 	w := newHTTPTestEnv(t, func(_ http.ResponseWriter, r *http.Request) {
 		if te := r.Header.Get("te"); te != "" {
-			t.Errorf("the service gets te: %s, which is about the client's connection", te)
+			t.Errorf("the service received te: the service gets te: %s, which is about the client's connection, want "+
+				"no hop-by-hop header", te)
 		}
 		checks <- fmt.Sprintf("%s %q %q %q", r.RequestURI, r.Header.Values("x-a"), r.Header.Values("traceparent"),
 			r.Header.Values("x-envoy-expected-rq-timeout-ms"))
@@ -296,7 +297,10 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 }
 
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
-	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) { t.Error("the service is asked") })
+	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) {
+		t.Error("the service was called after the " +
+			"client disconnected, want no call")
+	})
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {

@@ -87,7 +87,7 @@ func TestConnectionCheckAttributes(t *testing.T) {
 		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
 		if !f.(filter.FilterThatReadsSNI).ReadsServerName() {
-			t.Error("the service would not be told the name")
+			t.Error("ReadsServerName() = false, want true")
 		}
 		c := New("GET", "/").Conn
 		c.RequestedServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
@@ -237,7 +237,7 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthz{}} {
 		if _, err := NewNetworkFilterCompiler(o).New("authz", other); err == nil {
-			t.Errorf("%T makes a filter of connections", other)
+			t.Errorf("New() with a %T makes a filter of connections config succeeded, want an error", other)
 		}
 		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(other); err == nil {
 			t.Errorf("%T is taken at a route", other)

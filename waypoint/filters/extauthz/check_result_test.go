@@ -114,7 +114,7 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 			t.Errorf("%s: over HTTP the service gets %q, want %q", c.config, received.Load(), c.want)
 		}
 		if w.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
-			t.Fatalf("%s: over gRPC it does not pass", c.config)
+			t.Fatalf("%s: over gRPC it does not pass: Request() over gRPC stopped, want Continue", c.config)
 		}
 		checks := w.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got !=
@@ -156,7 +156,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 			t.Errorf("%s: the second client gets the first one's cookie", name)
 		}
 		if x.FilterPrivateData(f) != nil {
-			t.Errorf("%s: something is left of the request", name)
+			t.Errorf("%s: something is left of the request: private data remains after the request, want none", name)
 		}
 	}
 }
@@ -175,14 +175,15 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 	x.Response = &message.Head{Status: 200}
 	f.(filter.ResponseHeaderFilter).Response(x)
 	if _, a := x.Response.Get("x-a"); a {
-		t.Error("a header is set by an action that is not known")
+		t.Error("x-a was set by an unknown append action, want it skipped")
 	}
 	if _, b := x.Response.Get("x-b"); !b {
 		t.Error("the other header is missing")
 	}
 	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
 		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
-		t.Error("it passes although mutations are validated")
+		t.Errorf("Request() with validate_mutations accepted an unknown append action, want %v",
+			responseCodeDetailsInvalid)
 	}
 }
 
@@ -222,10 +223,11 @@ func TestRouteDisablesFilter(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if f.Request(x) != filter.Continue || len(w.requests()) != 0 {
-		t.Errorf("the service is asked %d times", len(w.requests()))
+		t.Errorf("Request() on a disabled route made the service is asked %d times checks, want Continue and none",
+			len(w.requests()))
 	}
 	if f.Request(New("GET", "/")) != filter.Stop {
-		t.Error("other routes do without it, too")
+		t.Error("Request() on another route continued, want Stop")
 	}
 }
 

@@ -180,7 +180,7 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		w.setResponse(c.response)
 		x := New("GET", "/")
 		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
-			t.Fatalf("%s %s: it passes", c.cluster, c.response)
+			t.Fatalf("%s %s: Request() continued, want Stop", c.cluster, c.response)
 		}
 		if r := x.TakePendingLocalReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
 			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
@@ -189,7 +189,8 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		}
 		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" ||
 			!strings.Contains(a.Reason(), "service") {
-			t.Errorf("%s %s: the record says %+v", c.cluster, c.response, a)
+			t.Errorf("%s %s: recorded decision = %+v, want a CUSTOM denial that mentions the service",
+				c.cluster, c.response, a)
 		}
 		x = New("GET", "/")
 		passes := w.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(x) == filter.Continue
@@ -228,7 +229,7 @@ func TestShadowMode(t *testing.T) {
 			t.Errorf("%s: the filter state is %s, want %s", c.response, got, c.state)
 		}
 		if x.Record.Authz.Verdict != nil {
-			t.Errorf("%s: the record says %+v", c.response, x.Record.Authz)
+			t.Errorf("%s: recorded decision = %+v, want no verdict", c.response, x.Record.Authz)
 		}
 		if user, _ := x.Request.Get("x-user"); (user == "joe") != strings.Contains(c.response, "joe") {
 			t.Errorf("%s: x-user is %q", c.response, user)
@@ -238,7 +239,8 @@ func TestShadowMode(t *testing.T) {
 	x := New("GET", "/")
 	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
 		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
-		t.Errorf("an answer that cannot be obeyed: %+v", x.Record.Authz)
+		t.Errorf("recorded decision for an invalid response = an answer that cannot be obeyed: %+v, want Stop with %v",
+			x.Record.Authz, responseCodeDetailsInvalid)
 	}
 
 	f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
@@ -288,7 +290,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	for _, path := range []string{"/long", "/cut"} {
 		x := New("GET", path)
 		if f.Request(x) != filter.Stop {
-			t.Errorf("%s: it passes", path)
+			t.Errorf("%s: it passes: Request() did not return Stop, want the request stopped", path)
 		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusUnauthorized ||
 			r.ResponseCodeDetails != responseCodeDetailsDenied {
 			t.Errorf("%s: reply = %+v, want 401 with %v", path, r, responseCodeDetailsDenied)
@@ -330,7 +332,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	GetFakeCallbacks(x).Body = make([]byte, 100)
 	if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != http.StatusRequestEntityTooLarge ||
 		len(w.requests()) > 0 {
-		t.Error("a body that is too long")
+		t.Error("Request() with an oversized body did not reply 413, want 413 without a check")
 	}
 	hang := make(chan struct{})
 	w.service.mu.Lock()
@@ -339,7 +341,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	x = New("GET", "/")
 	GetFakeCallbacks(x).ClientAbortSignal = hang
 	if f.Request(x) != filter.Abandon {
-		t.Error("a client that left")
+		t.Error("Request() after the client disconnected did not return Abandon")
 	}
 }
 
@@ -352,7 +354,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
-		t.Fatal("no policy concerns the connection, and yet there is a question")
+		t.Fatal("Connect() without a matching policy denied or queued a check, want neither")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
@@ -373,18 +375,18 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	gone, leave := context.WithCancel(t.Context())
 	leave()
 	if q.CallService(gone) == nil {
-		t.Error("a client that has gone passes")
+		t.Error("CallService() after the client disconnected allowed the connection, want a denial")
 	}
 	w.setResponse(`{}`)
 	if d = q.CallService(t.Context()); d != nil {
 		t.Errorf("CallService() = %+v, want no denial", d)
 	}
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
-		t.Errorf("the service gets to know %q", p)
+		t.Errorf("source principal in the check = the service gets to know %q, want %q", p, Principal)
 	}
 	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.DeduplicationKey}
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
-		t.Error("it is asked again")
+		t.Error("a second Connect() denied or queued another check, want neither")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {

@@ -44,7 +44,7 @@ func BenchmarkExtensions(b *testing.B) {
 			for b.Loop() {
 				x.Request.Fields.DelByName("x-tenant")
 				if f.Request(x) != filter.Continue {
-					b.Fatal("it does not go on")
+					b.Fatal("Request() stopped, want Continue")
 				}
 				if r, ok := f.(filter.ResponseHeaderFilter); ok {
 					x.Response = &message.Head{Status: 200}

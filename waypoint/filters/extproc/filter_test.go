@@ -219,7 +219,7 @@ func TestClientDisconnectCancelsStream(t *testing.T) {
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAbortSignal = p.hangStarted
 	if f.Request(x) != filter.Abandon {
-		t.Error("the request goes on")
+		t.Error("Request() after the client disconnected did not return Abandon")
 	}
 	GetFakeCallbacks(x).EndRequest()
 	<-p.streamEnded
@@ -277,7 +277,7 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	select {
 	case <-p.streamEnded:
 	case <-time.After(time.Minute):
-		t.Error("the service has heard nothing")
+		t.Error("timed out waiting for the processor's stream to end")
 	}
 }
 

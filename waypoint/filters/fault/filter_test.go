@@ -70,7 +70,7 @@ func TestEmptyConfigInjectsNothing(t *testing.T) {
 	r := newFixture(t)
 	x := New("GET", "/")
 	if r.faultFilter.Request(x) != filter.Continue || x.Record.Flags != 0 {
-		t.Error("the empty filter did something")
+		t.Error("Request() with an empty config injected a fault, want none")
 	}
 }
 
@@ -153,7 +153,7 @@ func TestMaxActiveFaults(t *testing.T) {
 	r.expectStats(t, map[string]uint64{"faults_overflow": 1})
 	r.faultFilter.Finish(first)
 	if _, a = r.sendRequest(t, config); a != filter.Stop {
-		t.Error("the first is over, and no fault came")
+		t.Error("Request() after the active fault ended continued, want Stop")
 	}
 }
 
@@ -162,7 +162,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	config := `{"delay":{"header_delay":{},` + hundredPercentJSON +
 		`},"abort":{"header_abort":{},"percentage":{"numerator":50}}}`
 	if x, a := r.sendRequest(t, config); a != filter.Continue || x.Record.Flags != 0 {
-		t.Error("a fault that nobody asked for")
+		t.Error("Request() without fault headers injected a fault, want none")
 	}
 	r.randomValues = []uint64{10}
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
@@ -184,7 +184,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	r.randomValues = []uint64{50}
 	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-abort-request-percentage: 100"); a != filter.Continue {
-		t.Error("a client made the share larger")
+		t.Error("the percentage header raised the configured percentage, want Continue")
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
 		if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: "+bad); a != filter.Continue {
@@ -222,7 +222,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	} {
 		if _, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s gives error %v", config, err)
+			t.Errorf("NewPerRouteConfig(%s) error = %v, want it to contain %q", config, err, want)
 		}
 	}
 	v, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{},

@@ -26,8 +26,8 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	pass("\x00\x00\x00")
 	f.Finish(x)
 	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
-		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages,
-			x.FilterPrivateData(f))
+		t.Errorf("got %d messages with leftover state %v, %v, want 2 and none",
+			x.Record.RequestMessages, x.GRPCMessages, x.FilterPrivateData(f))
 	}
 	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {

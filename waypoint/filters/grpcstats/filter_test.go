@@ -54,7 +54,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 			t.Errorf("in pieces of %d: %d requests, %d responses", chunkSize, q, r)
 		}
 		if x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
-			t.Error("Finish leaves something behind")
+			t.Error("state remains after Finish(), want it cleared")
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
 	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(GetFakeCallbacks(x).BodyFilters),
-			IgnoredSettingWarnings(f))
+		t.Errorf("without emit_filter_state: got %d body filters and warnings %q, want 0 and one warning",
+			len(GetFakeCallbacks(x).BodyFilters), IgnoredSettingWarnings(f))
 	}
 }

@@ -76,7 +76,7 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			}
 			if got, _ := h.Get("content-type"); strings.Contains(got,
 				"text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
-				t.Errorf("%s: the answer is %s", contentType, got)
+				t.Errorf("%s: response content type = %s, want the request's encoding with +proto", contentType, got)
 			}
 			x.ClearFilterPrivateData()
 		}
@@ -134,7 +134,8 @@ func TestOtherContentTypesPassUnchanged(t *testing.T) {
 		h := runResponseFilter(f, x, 200, "text/plain")
 		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
 			len(GetFakeCallbacks(x).BodyFilters) > 0 {
-			t.Errorf("%s becomes %s, the answer %v", contentType, got, h.All())
+			t.Errorf("content type %s became %s with response headers %v, want both unchanged",
+				contentType, got, h.All())
 		}
 		x.ClearFilterPrivateData()
 	}

@@ -104,7 +104,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 			}
 			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 &&
 				strings.HasPrefix(c.headers[0], "x-version") {
-				t.Errorf("the header goes on: %v", present)
+				t.Errorf("x-version present = the header goes on: %v, want %v", present, !present)
 			}
 		})
 	}
@@ -119,7 +119,7 @@ func TestResponseHeadersAreCopiedToMetadata(t *testing.T) {
 	x.Response.Fields.Append("x-cost", "7")
 	f.(*httpFilter).Response(x)
 	if got := x.Metadata.Get(defaultNamespace, "k").GetNumberValue(); got != 7 || x.Response.Fields.Len() != 0 {
-		t.Errorf("got %v, and the answer has %v", got, x.Response.Fields.All())
+		t.Errorf("metadata = %v with response headers %v, want 7 and the header removed", got, x.Response.Fields.All())
 	}
 }
 

@@ -67,7 +67,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	}
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))
 	if f.Request(x) != filter.Stop {
-		t.Fatal("it passes")
+		t.Fatal("Request() did not return Stop, want the request stopped")
 	}
 	if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
 		r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {

@@ -31,7 +31,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 		t.Errorf("without a token: %s", got)
 	}
 	if _, ok := x.Request.Get("x-sub"); ok {
-		t.Error("the endpoint sees what the client says of itself")
+		t.Error("the client's x-sub header was forwarded, want it removed")
 	}
 
 	x = New("GET", "/",
@@ -40,11 +40,11 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 		t.Fatalf("with a token: %s", got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
-		t.Errorf("policies see the subject %q", got)
+		t.Errorf(`sub in the metadata = policies see the subject %q, want "joe"`, got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 ||
 		got[1].GetStringValue() != "write" {
-		t.Errorf("policies see the scopes %v", got)
+		t.Errorf(`scope in the metadata = policies see the scopes %v, want two scopes, the second "write"`, got)
 	}
 	for name, want := range map[string]string{"x-sub": "joe", "x-plan": "gold", "authorization": ""} {
 		if got, _ := x.Request.Get(name); got != want {
@@ -52,7 +52,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 		}
 	}
 	if GetFakeCallbacks(x).ClearRouteCalls != 1 {
-		t.Error("routes don't see the claims")
+		t.Errorf("ClearRouteCalls = %v, want 1 so that routes can match claims", GetFakeCallbacks(x).ClearRouteCalls)
 	}
 
 	x = New("GET", "/a?b", bearerHeader(w.sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")

@@ -184,7 +184,7 @@ func TestRequestsWaitForJWKSOnlyAfterCacheExpires(t *testing.T) {
 			s.advanceTo(step.at)
 			checkFilterOutcome(t, f, s.authHeader, step.want)
 			if got := time.Since(s.startTime); got != step.until {
-				t.Errorf("asked at %v, answered at %v", step.at, got)
+				t.Errorf("a request at %v finished at %v, want %v", step.at, got, step.until)
 			}
 		}
 	})
@@ -307,7 +307,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 			s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
 			fetchFailedReply)
 		if took := time.Since(s.startTime); took != 5*time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("the retries took it took %v, want 5s", took)
 		}
 	})
 }

@@ -228,7 +228,7 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	GetFakeCallbacks(x).ClientAbortSignal = make(chan struct{})
 	close(GetFakeCallbacks(x).ClientAbortSignal)
 	if a := f.Request(x); a != filter.Abandon {
-		t.Errorf("a client that left: %v", a)
+		t.Errorf("Request() after the client disconnected = a client that left: %v, want Abandon", a)
 	}
 }
 
@@ -253,14 +253,15 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 	for i := range 5 * maxTokenCacheBytes / size {
 		c.put(1, &verifiedToken{rawToken: fmt.Sprint(i), sizeBytes: size})
 		if c.get(1, "0") == nil {
-			t.Fatalf("a token that is in use is forgotten after %d others", i)
+			t.Fatalf("a token in use was evicted after a token that is in use is forgotten after %d others others, "+
+				"want it kept", i)
 		}
 	}
 	if n := (len(c.currentGeneration) + len(c.previousGeneration)) * size; n > maxTokenCacheBytes {
 		t.Errorf("%d bytes", n)
 	}
 	if c.get(1, "1") != nil {
-		t.Error("nothing is forgotten")
+		t.Error("an unused token is still cached, want it evicted")
 	}
 }
 

@@ -347,7 +347,7 @@ func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	}
 	o := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
 	if got := fmt.Sprint(o.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
-		t.Errorf("policies see %s", got)
+		t.Errorf("claims = policies see %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {
 		t.Errorf("the token has %s", got)

@@ -163,7 +163,7 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
 		if f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token) != kept {
-			t.Errorf("%s: it was verified again", fields)
+			t.Errorf("%s: it was verified again: the token was verified again, want the cached result", fields)
 		}
 	}
 }

@@ -167,7 +167,7 @@ func TestUnenforcedLimitLetsRequestsThrough(t *testing.T) {
 	sendRequests(2, f, defaultRequest)
 	x := defaultRequest()
 	if f.Request(x) != filter.Continue {
-		t.Error("limited, although chance was against it")
+		t.Error("Request() with an unenforced limit stopped, want Continue")
 	}
 	if v, _ := x.Request.Get("x-limited"); v != "yes" {
 		t.Errorf("x-limited is %q", v)
@@ -280,7 +280,7 @@ func TestIdleLimitersAreRemoved(t *testing.T) {
 	sendRequests(2, f, chain(0))
 	sendRequests(1, f, chain(minIdleSweepThreshold))
 	if n := len(f.rateLimitSettings.limiters.limitersByKey); n != 2 {
-		t.Errorf("%d limiters are left", n)
+		t.Errorf("%d limiters are left limiters remain, want 2", n)
 	}
 	w.expectEqual(sendRequests(1, f, chain(0)), "429")
 }

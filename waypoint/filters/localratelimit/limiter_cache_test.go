@@ -45,7 +45,8 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		sendRequests(1, f, requestFromConn(id+1, "x-path", "/7"))
 	}
 	if used := heapAlloc() - before; used > 20_000*1000 {
-		t.Errorf("20,000 connections that have met one limit of 1,001 take %d bytes each", used/20_000)
+		t.Errorf("20,000 connections that use one of 1,001 limits hold 20,000 connections that have met one limit of "+
+			"1,001 take %d bytes each bytes each, want at most 1000", used/20_000)
 	}
 	for id := range uint64(300) {
 		for user := range 500 {
@@ -56,7 +57,8 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 	if used, counted := heapAlloc()-before,
 		f.rateLimitSettings.limiters.bytesUsedByPerConnLimiters.Load(); used > 2*maxConnLimiterBytes ||
 		counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
-		t.Errorf("300 connections with 500 users each take %d bytes, and %d are counted", used, counted)
+		t.Errorf("300 connections with 500 users each hold %d bytes with %d counted, want close to %v",
+			used, counted, maxConnLimiterBytes)
 	}
 	runtime.KeepAlive(f)
 }

@@ -248,7 +248,7 @@ func TestGlobalsSurviveExceededLimit(t *testing.T) {
 func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) end`)
 	if f.Request(filtertest.New("GET", "/")); budget.HeldBytes() == 0 {
-		t.Fatal("the state has reserved nothing")
+		t.Fatal("HeldBytes() after a request = 0, want the Lua state's memory")
 	}
 	// The test times out if the memory is never released.
 	for budget.HeldBytes() > 0 {

@@ -33,7 +33,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		x.Conn.RemoteAddr = netip.MustParseAddrPort(remote)
 		f.Request(x)
 		if x.Conn.ClientWorkload != x.Record.Source {
-			t.Error("the tunnel does not know its client")
+			t.Error("the connection's ClientWorkload differs from the record's Source, want the same workload")
 		}
 		return x.Record.Source
 	}
@@ -90,16 +90,16 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
-		t.Errorf("the request says %q", v)
+		t.Errorf("request baggage = the request says %q, want %q", v, want)
 	}
 	x.Response = &message.Head{Status: 200}
 	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
-		t.Errorf("the answer says %q", v)
+		t.Errorf("response baggage = the answer says %q, want %q", v, want)
 	}
 	if _, ok := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n",
 		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter); ok {
-		t.Error("a proxy that knows nothing of itself answers with empty baggage")
+		t.Error("a filter without local metadata handles responses, want no empty baggage header")
 	}
 }

@@ -229,7 +229,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Errorf("%+v, headers %s", r, headers)
 	}
 	if got := w.service.lastRequest(); got != "shop user=joe source_cluster=waypoint.shop hits 4" {
-		t.Errorf("asked %s", got)
+		t.Errorf(`rate limit request = %q, want "shop user=joe source_cluster=waypoint.shop hits 4"`, got)
 	}
 	var head metadata.MD
 	w.service.mutateUnderLock(func(s *fakeService) { head = s.lastMetadata })
@@ -244,12 +244,12 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
 
 	if r, _ := runFilter(f, w.newRequest(perUserLimits)); r != nil || w.service.requestCount() != 1 {
-		t.Error("the service was asked about a request that no limit describes")
+		t.Error("a request without descriptors was limited or sent to the service, want neither")
 	}
 	x = w.newRequest(perUserLimits, "x-user: joe")
 	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = nil, ""
 	if r, _ := runFilter(f, x); r != nil || w.service.requestCount() != 1 {
-		t.Error("the service was asked about a request without a route")
+		t.Error("a request without a route was limited or sent to the service, want neither")
 	}
 }
 
@@ -383,7 +383,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 		}
 		_, _ = runFilter(w.buildFilter(serviceCluster, c.filter), x)
 		if got := w.service.lastRequest(); got != c.want {
-			t.Errorf("%+v: asked %q", c, got)
+			t.Errorf("%+v: rate limit request = %q, want %q", c, got, c.want)
 		}
 	}
 }
@@ -398,7 +398,7 @@ func TestApplyOnStreamDoneCallsServiceAfterRequest(t *testing.T) {
 	f := w.buildFilter(serviceCluster,
 		`"rate_limits":[{"apply_on_stream_done":true,"hits_addend":{"format":"%BYTES_SENT%"},"actions":[{"generic_key":{"descriptor_value":"bytes"}}]}]`)
 	if f.Request(x) != filter.Continue || w.service.requestCount() != 0 {
-		t.Fatal("asked too early")
+		t.Fatal("Request() stopped or called the service, want the call only after the request")
 	}
 	x.Record.BytesSent = 123
 	f.(filter.RequestEndObserver).Finish(x)

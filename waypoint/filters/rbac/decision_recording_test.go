@@ -207,7 +207,7 @@ func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
 	if got := formatDecisionMetrics(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
-		t.Errorf("while they are in use: %q", got)
+		t.Errorf("metrics while the series are in use = while they are in use: %q, want both series at 0", got)
 	}
 	runtime.KeepAlive(f)
 	runtime.KeepAlive(v)

@@ -136,7 +136,7 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 	x := New("GET", "/")
 	x.Request.Upgrade = "websocket"
 	if protocol.Request(x) != filter.Stop {
-		t.Error("a policy sees :protocol")
+		t.Error("a policy on :protocol did not match, want Stop")
 	}
 	for _, header := range []string{
 		`{"header":{"name":"upgrade","string_match":{"exact":"websocket"}}}`,
@@ -318,7 +318,7 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 				c.mismatch(x)
 			}
 			if f.Request(x) != filter.Stop {
-				t.Error("matches what it should not")
+				t.Error("Request() without the attribute was allowed, want Stop")
 			}
 		})
 	}
@@ -351,7 +351,7 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	x = New("PUT", "/")
 	SetPerRouteConfig(x, route(`{}`))
 	if f.Request(x) != filter.Continue {
-		t.Error("a route without rbac enforces nothing")
+		t.Error("Request() on a route without rules stopped, want Continue")
 	}
 	if _, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
@@ -481,7 +481,7 @@ func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 		"http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].allowed": 2, "http.rbac.policy.sh.p.shadow_denied": 2,
 	})
 	if _, ok := stats.Lookup("http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].denied"); ok {
-		t.Error("what never happened is counted")
+		t.Error("found a denied counter for a policy that never denied, want none")
 	}
 	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")

@@ -89,7 +89,7 @@ func TestSNIWithTrailingDot(t *testing.T) {
 		conn := New("GET", "/").Conn
 		conn.RequestedServerName = c.sni
 		if passes := f.Connect(conn) == nil; passes != c.passes {
-			t.Errorf("%s of %s, asked for %s: passes %t", c.action, c.policy, c.sni, passes)
+			t.Errorf("%s of %s with SNI %s: allowed = %t, want %v", c.action, c.policy, c.sni, passes, c.passes)
 		}
 	}
 }
@@ -137,7 +137,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 	checkCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
 	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
 		if _, ok := stats.Lookup(name); ok {
-			t.Errorf("there is a counter %s", name)
+			t.Errorf("found counter there is a counter %s, want none", name)
 		}
 	}
 }
@@ -256,7 +256,7 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 	x := New("GET", "/")
 	f.Request(x)
 	if x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
-		t.Error("measured for nobody")
+		t.Error("policy time was measured without a consumer, want zero times")
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantPolicyTime
@@ -269,7 +269,8 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 	x.Record.Start = x.Record.Start.Add(-time.Second)
 	f.Request(x)
 	if x.Record.Timing.PolicyStart != start || x.Record.Timing.PolicyEnd < telemetry.At(2*time.Second) {
-		t.Errorf("another filter makes it %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
+		t.Errorf("policy time after a second filter = %v to %v, want the same start and an end of at least 2s",
+			x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
 	}
 	checkCounters(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
 }
@@ -295,7 +296,7 @@ func TestPolicyMatchesRouteMetadata(t *testing.T) {
 	x := New("GET", "/")
 	x.Record.Metadata = fakeRouteMetadata{}
 	if f.Request(x) != filter.Stop {
-		t.Error("the route's metadata is not seen")
+		t.Error("a policy on route metadata did not match, want Stop")
 	}
 	x = New("GET", "/")
 	x.Record.Metadata = nil

@@ -36,13 +36,13 @@ func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 	}
 	if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) ||
 		!readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
-		t.Error("a matcher tree may ask for it")
+		t.Error("ReadsServerName() for a matcher tree = false, want true")
 	}
 	for _, policy := range []string{
 		`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`,
 	} {
 		if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
-			t.Errorf("%s may ask for it", policy)
+			t.Errorf("ReadsServerName() for %s may ask for it = false, want true", policy)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
 	if x.FilterPrivateData(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
-		t.Error("Finish leaves something behind")
+		t.Error("state remains after Finish(), want it cleared")
 	}
 }
 

@@ -50,7 +50,7 @@ func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 				msg = strings.Join(f.(filter.ConfigWarningReporter).ConfigWarnings(), "")
 			}
 			if !strings.Contains(msg, `"`+name+`"`) {
-				t.Errorf("%s %v: %q does not name it", kind, c.plugin, msg)
+				t.Errorf("%s %v: message = %q, want it to name %q", kind, c.plugin, msg, name)
 			}
 		}
 		h, err := NewHTTPFilterCompiler(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})
@@ -59,6 +59,6 @@ func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 		check("network", n, err)
 	}
 	if _, err := NewHTTPFilterCompiler(Options{}).New("filter", proto.Message(nil)); err == nil {
-		t.Error("a plugin without a configuration is one that lets nobody pass")
+		t.Error("New() without a config succeeded, want an error")
 	}
 }

@@ -64,7 +64,8 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	x.Response = &message.Head{Status: x.TakePendingLocalReply().Status}
 	f.Response(x)
 	if x.HasReply() {
-		t.Errorf("the plugin has failed at it again: %+v", x.TakePendingLocalReply())
+		t.Errorf("got another failure reply the plugin has failed at it again: %+v, want none",
+			x.TakePendingLocalReply())
 	}
 }
 
@@ -90,7 +91,7 @@ func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	})
 	s.instance.unlock()
 	if err != nil || waits != 2 {
-		t.Errorf("it has waited %d times, want 2; %v", waits, err)
+		t.Errorf("waitForResume() = %v after %d waits, want nil after 2", err, waits)
 	}
 }
 
@@ -290,6 +291,6 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 			t.Errorf(`body = %q, want "hello"`, got)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("the answer is held for ever")
+		t.Error("the response is still paused after 20s, want it resumed")
 	}
 }

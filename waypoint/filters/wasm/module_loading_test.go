@@ -169,7 +169,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	optional := remotePluginConfig(t, server.URL+"/later", "")
 	optional.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 	if f, err := c.New("other", optional); err != nil || f.Request(filtertest.New("GET", "/")) != filter.Continue {
-		t.Errorf("with FAIL_OPEN nobody passes: %v", err)
+		t.Errorf("New() with FAIL_OPEN = with FAIL_OPEN nobody passes: %v, want a filter that lets requests continue",
+			err)
 	}
 	available.Store(true)
 	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsDoneLoading)

@@ -61,7 +61,7 @@ func compilePlugin(
 		}
 		for !waitErr.awaitedResource.IsDoneLoading() {
 			if time.Now().After(end) {
-				t.Fatal("it takes too long")
+				t.Fatal("timed out waiting for the plugin to load")
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -126,7 +126,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	}
 	x := filtertest.New("GET", "/cart", "x-do: deny")
 	if f.Request(x) != filter.Stop {
-		t.Error("the request goes on")
+		t.Error("Request() did not return Stop, want the request stopped")
 	}
 	if r := x.TakePendingLocalReply(); r.Status != 403 || r.Body != "no\n" ||
 		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
@@ -191,7 +191,8 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 		code, _ := s.instance.lookUpProxyWasmProperty([]string{"response", "code"})
 		if a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
 			binary.LittleEndian.Uint64(code) != 404 {
-			t.Errorf("at its head %v: x-a %q, code %v", s.runningOnRequestGoroutine, a, code)
+			t.Errorf(`in the header callback = %v: x-a = %q, code = %v, want "1" and 404`,
+				s.runningOnRequestGoroutine, a, code)
 		}
 	}
 }
@@ -210,7 +211,7 @@ func TestPluginAddsTrailer(t *testing.T) {
 	}
 	trailers := filtertest.GetFakeCallbacks(x).BodySource.Trailer()
 	if trailers == nil {
-		t.Fatal("there are none")
+		t.Fatal("trailers = nil, want the plugin's trailer")
 	}
 	if v, _ := trailers.Get("x-size"); v != "5" {
 		t.Errorf("x-size: %q", v)
@@ -240,7 +241,8 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		other.Response = &message.Head{Status: 200}
 		f.Response(other)
 		if v, _ := other.Response.Get("x-from"); v != "plugin" {
-			t.Errorf("%s: another request's answer has not been seen", do)
+			t.Errorf("%s: another request's answer has not been seen: another request's response has x-from = %q, "+
+				`want "plugin"`, do, v)
 		}
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s: log = %s, want it to contain %q", do, log, want)
@@ -250,7 +252,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 	f.failOpen = true
 	x := filtertest.New("GET", "/", "x-do: panic")
 	if f.Request(x) != filter.Continue {
-		t.Error("with FAIL_OPEN it does not go on")
+		t.Error("Request() with FAIL_OPEN stopped, want Continue")
 	}
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)

@@ -66,7 +66,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 		}
 	}
 	if broken := []byte("\xff " + pullSecretEnv); string(secrets.Redact(broken)) != string(broken) {
-		t.Error("what is no extension was changed")
+		t.Error("Redact() changed bytes that are not an extension config, want them unchanged")
 	}
 }
 

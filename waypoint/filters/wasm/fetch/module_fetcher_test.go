@@ -94,7 +94,8 @@ func TestFetchOverHTTP(t *testing.T) {
 		got, err := fetchModule(ModuleSource{URL: server.URL + path, SHA256: c.sha})
 		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
 			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
-			t.Errorf("%s: %q, %v, asked %d times", path, got, err, requests)
+			t.Errorf("fetchModule(%s) = %q, %v after %d requests, want error %q after %v",
+				path, got, err, requests, c.want, c.requests)
 		}
 	}
 	if _, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"}); err == nil ||
@@ -220,7 +221,7 @@ func TestOversizedLayerIsRejected(t *testing.T) {
 	if _, err := fetchModule(ModuleSource{
 		URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1",
 	}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
-		t.Errorf("%v, and the layer was asked for %d times", err, blobs)
+		t.Errorf("fetchModule() = %v after %d blob requests, want a TooLargeError and none", err, blobs)
 	}
 	in, out := io.Pipe()
 	go func() {
