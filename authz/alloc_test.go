@@ -27,7 +27,7 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 			t.Errorf("%s: Decide() = %+v, want policy %q\n%s", name, d, c.want, c.set.Explain(c.r))
 		}
 		if n := testing.AllocsPerRun(100, func() { c.set.Decide(c.r) }); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: got %v allocations, want 0", name, n)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 		t.Fatalf("Decide() denied the request, want it allowed:\n%v", set.Explain(r))
 	}
 	if n := testing.AllocsPerRun(100, func() { set.Decide(r) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }
 

@@ -138,7 +138,7 @@ func TestDecideConcurrently(t *testing.T) {
 		wg.Go(func() {
 			for range 1000 {
 				if d := s.Decide(r); d.Allowed {
-					t.Error("allowed")
+					t.Error("Decide() allowed the request, want it denied")
 					return
 				}
 				if x := s.Explain(r); x.Decision.Allowed {
@@ -181,7 +181,7 @@ func BenchmarkPrincipalRegex(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if !p.Match(v) {
-					b.Fatal("no match")
+					b.Fatalf("Match(%q) = false, want true", v)
 				}
 			}
 		})

@@ -38,7 +38,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 			}
 			if f.Kind() == reflect.Slice {
 				if f.Len() > 0 {
-					t.Errorf("%T.%s has %d elements", kept, name, f.Len())
+					t.Errorf("pooled %T.%s has %d elements, want 0", kept, name, f.Len())
 				}
 				f = f.Slice(0, f.Cap())
 				if name == "joinedValues" { // bytes past the length are never read

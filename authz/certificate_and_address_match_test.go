@@ -40,7 +40,7 @@ func TestHostMatchesDNSName(t *testing.T) {
 		{"", "", true},
 	} {
 		if got := hostMatchesDNSName(c.host, c.name); got != c.want {
-			t.Errorf("host %q, name %q: %v", c.host, c.name, got)
+			t.Errorf("hostMatchesDNSName(%q, %q) = %v, want %v", c.host, c.name, got, c.want)
 		}
 	}
 }
@@ -99,8 +99,8 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 		e := newTestEvaluation(r)
 		if e.matchClause(c.clause, certainMatch) != c.certainly ||
 			e.matchClause(c.clause, possibleMatch) != c.possibly {
-			t.Errorf("%s: certainly %v, possibly %v", c.name, e.matchClause(c.clause, certainMatch),
-				e.matchClause(c.clause, possibleMatch))
+			t.Errorf("%s: certain and possible match = %v, %v, want %v, %v", c.name,
+				e.matchClause(c.clause, certainMatch), e.matchClause(c.clause, possibleMatch), c.certainly, c.possibly)
 		}
 	}
 }

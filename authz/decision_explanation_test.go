@@ -115,7 +115,7 @@ one of the following:
 			got += "\n" + strings.TrimPrefix(line, "    ")
 		}
 		if got != row.want {
-			t.Errorf("%s:%s\nwant%s", row.name, got, row.want)
+			t.Errorf("%s: reasons:%s\nwant:%s", row.name, got, row.want)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestExplanationValues(t *testing.T) {
 	)
 	want := []Value{{"header a", `"1"`}, {"header b", "absent"}, {"header c", "absent"}, {"path", `"/"`}}
 	if got := s.Explain(requestWithHeaders("a")).Values; !reflect.DeepEqual(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("Explain().Values = %v, want %v", got, want)
 	}
 }
 
@@ -255,7 +255,7 @@ stage 3 (not reached), dry run: denied by ALLOW set: no policy matched
 stage 3 (not reached): denied by ALLOW set: no policy matched`},
 	} {
 		if got, want := c.explanation.String(), c.want[1:]+"\n"; got != want {
-			t.Errorf("got\n%swant\n%s", got, want)
+			t.Errorf("String() =\n%swant\n%s", got, want)
 		}
 	}
 }

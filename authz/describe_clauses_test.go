@@ -58,7 +58,7 @@ func checkClauseDescriptions(t *testing.T, cases []explanationTestCase) {
 	for _, c := range cases {
 		reasons := mustCompileSet(Deny, policyWithClauses("p", c.clause)).Explain(&c.request).Policies[0].Reasons
 		if len(reasons) != 1 || reasons[0].String() != c.wantReason {
-			t.Errorf("got  %v\nwant [%s]", reasons, c.wantReason)
+			t.Errorf("Explain() reasons = %v\nwant [%s]", reasons, c.wantReason)
 		}
 	}
 }

@@ -416,7 +416,7 @@ func TestCompileErrors(t *testing.T) {
 		},
 	} {
 		if s, err := Compile(Allow, policies); err == nil || err.Error() != name || s != nil {
-			t.Errorf("%v, want %s", err, name)
+			t.Errorf("Compile() error = %v, want %s", err, name)
 		}
 	}
 	for _, c := range []Clause{(*Not)(nil), (*Header)(nil), (*Authenticated)(nil), And{&Not{(*IP)(nil)}}} {

@@ -83,7 +83,7 @@ func TestPolicyIsIndexedByItsRarestHeaderValue(t *testing.T) {
 				fmt.Sprint(s.indexedRequestAttributes[table.requestAttributeIndex].name, " from ", table.earliestPolicyPosition))
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
+			t.Errorf("%s: index keys = %q, want %q", c.desc, got, c.want)
 		}
 	}
 }

@@ -141,7 +141,7 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 		{Or{And{&ServerName{a.IgnoreCase()}, newHeaderEqualsOneClause("x")}, port}, "header x is 1 or port is 8080"},
 	} {
 		if got := formatConditions(t, c.clause); got != c.want {
-			t.Errorf("%q, want %q", got, c.want)
+			t.Errorf("index conditions = %q, want %q", got, c.want)
 		}
 	}
 	if got := strings.Count(formatConditions(t, And(newOrOfHeaderClauses(33))), "header"); got != 32 {

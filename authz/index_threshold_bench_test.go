@@ -62,7 +62,7 @@ func BenchmarkCrossover(b *testing.B) {
 					b.Run(fmt.Sprintf("%s/%s/%d/indexed=%v", kind, c.name, n, indexed), func(b *testing.B) {
 						for b.Loop() {
 							if !s.Decide(r).Allowed {
-								b.Fatal("denied")
+								b.Fatal("Decide() denied the request, want it allowed")
 							}
 						}
 					})

@@ -308,7 +308,7 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 				s.name, n, a.count, limit)
 		}
 		if n := testing.AllocsPerRun(20, func() { set.Decide(r) }); n != 0 && !raceEnabled {
-			t.Errorf("%s: %v allocations", s.name, n)
+			t.Errorf("%s: got %v allocations, want 0", s.name, n)
 		}
 	}
 }
@@ -325,7 +325,7 @@ func TestConcurrentIndexLookups(t *testing.T) {
 			wg.Go(func() {
 				for range 50 {
 					if d := set.Decide(r); d != want {
-						t.Errorf("%s: %+v, and then %+v", s.name, want, d)
+						t.Errorf("%s: concurrent Decide() = %+v, want %+v", s.name, d, want)
 						return
 					}
 				}

@@ -34,10 +34,10 @@ func TestDecisionsForEachAction(t *testing.T) {
 	} {
 		s := mustCompileSet(c.action, policyWithClauses(name, newHeaderEqualsOneClause("a")))
 		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
-			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
+			t.Errorf("%v: Decide() of a match = %#v (%s), want %#v (%v)", c.action, d, d, c.match, c.matchIs)
 		}
 		if d := s.Decide(requestWithHeaders()); d != c.miss || d.String() != c.missedIs {
-			t.Errorf("%v, no match: %#v, %s", c.action, d, d)
+			t.Errorf("%v: Decide() of a miss = %#v (%s), want %#v (%v)", c.action, d, d, c.miss, c.missedIs)
 		}
 		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) ||
 			s.Action() != c.action || s.Len() != 1 {
@@ -60,7 +60,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 func TestPolicyEvaluationOrder(t *testing.T) {
 	if d := mustCompileSet(Allow, policyWithClauses("rule[2]", Always{}),
 		policyWithClauses("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
-		t.Errorf("Compile: %v", d)
+		t.Errorf("Decide() = Compile: %v, want rule[10], which sorts first", d)
 	}
 	s, err := CompileOrdered([]Rule{
 		{Deny, policyWithClauses("z", newHeaderEqualsOneClause("a"))},
@@ -78,7 +78,7 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		"denied: no ALLOW policy matched": {},
 	} {
 		if got := s.Decide(&Request{HTTP: true, Headers: headers}).String(); got != want {
-			t.Errorf("%v: %s, want %s", headers, got, want)
+			t.Errorf("Decide(%v) = %s, want %s", headers, got, want)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
 	}
 	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
-		t.Errorf("no stages: %#v", v)
+		t.Errorf("Decide() of an empty chain = no stages: %#v, want allowed at stage -1", v)
 	}
 }
 
@@ -173,11 +173,11 @@ func TestUnknownClauseFailsClosed(t *testing.T) {
 	e := newTestEvaluation(requestWithHeaders())
 	for _, c := range []Clause{unsupportedEmbeddingClause{}, claimClause(unsupportedEmbeddingValueTest{})} {
 		if wanted := e.describeLeafClause(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
-			t.Errorf("%T wants %s", c, wanted)
+			t.Errorf(`expected value of %T = %q, want the prefix "a known "`, c, wanted)
 		}
 		if e.matchClause(c, certainMatch) || !e.matchClause(c, possibleMatch) {
-			t.Errorf("%T: certainly %v, possibly %v", c, e.matchClause(c, certainMatch),
-				e.matchClause(c, possibleMatch))
+			t.Errorf("%T: certain and possible match = %v, %v, want false, true",
+				c, e.matchClause(c, certainMatch), e.matchClause(c, possibleMatch))
 		}
 	}
 }

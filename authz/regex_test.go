@@ -46,7 +46,7 @@ func TestRegexMatches(t *testing.T) {
 		}
 		for _, v := range c.no {
 			if p.Match(v) {
-				t.Errorf("%q matches %q", c.expr, v)
+				t.Errorf("pattern %q: Match(%q) = true, want false", c.expr, v)
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func TestRegexErrorMessages(t *testing.T) {
 		strings.Repeat("a", 16385): "regular expression is too long: 16385 bytes, the limit is 16384",
 	} {
 		if _, err := Regex(expr); err == nil || err.Error() != want {
-			t.Errorf("%.20q: %v, want %s", expr, err, want)
+			t.Errorf("Regex(%.20q) error = %v, want %s", expr, err, want)
 		}
 	}
 }
@@ -132,7 +132,8 @@ func TestRegexCompilesToExpectedGlob(t *testing.T) {
 	} {
 		got, ok := regexToGlobs(c.expr)
 		if _, plain := parseSimpleGlob(c.expr); !ok || plain != c.plain || !reflect.DeepEqual(got, []glob{c.want}) {
-			t.Errorf("%s: %v, %v; without parsing: %v", c.expr, got, ok, plain)
+			t.Errorf("globs of %s = %v, %v with simple = %v, want %v with simple = %v",
+				c.expr, got, ok, plain, c.want, c.plain)
 		}
 	}
 	if got, ok := regexToGlobs("(a"); ok {
@@ -163,7 +164,7 @@ func TestIgnoreCaseFlagEndsWithGroup(t *testing.T) {
 		`(?i)[^\x{0}-\x{ff}]`: `(?)[^\x{0}-\x{10ffff}]`,
 	} {
 		if got, err := expandCaseFolding(expr); err != nil || got != want {
-			t.Errorf("%s: %s, %v; want %s", expr, got, err, want)
+			t.Errorf("expandCaseFolding(%q) = %s, %v; want %s", expr, got, err, want)
 		}
 	}
 }
@@ -213,7 +214,7 @@ func TestIgnoreCaseFoldsOnlyLetters(t *testing.T) {
 	} {
 		for _, p := range []Pattern{Exact(text[0]), Prefix(text[0]), Suffix(text[0]), Contains(text[0])} {
 			if p = p.IgnoreCase(); p.Match(text[1]) != want {
-				t.Errorf("%s on %q: %v", &p, text[1], !want)
+				t.Errorf("pattern %s: Match(%q) = %v, want %v", &p, text[1], !want, want)
 			}
 		}
 	}

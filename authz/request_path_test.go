@@ -124,7 +124,7 @@ func TestIgnoredPathParameters(t *testing.T) {
 	} {
 		r := &Request{HTTP: true, Method: "GET", Path: path, IgnorePathParameters: true}
 		if got := !singleClausePolicyAllows(Deny, &Path{Exact("/admin")}, 1, r); got != want {
-			t.Errorf("%s: denied %v", path, got)
+			t.Errorf("%s: denied = %v, want %v", path, got, want)
 		}
 		if got := !singleClausePolicyAllows(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
 			r); got != (path == "/admin") {

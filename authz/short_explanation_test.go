@@ -54,7 +54,7 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {
 			first, _, _ := strings.Cut(c.chain.Explain(&Request{HTTP: true, Method: method, Path: "/"}).String(), "\n")
 			if first != want {
-				t.Errorf("%s: %q, want %q", method, first, want)
+				t.Errorf("%s: first line of the explanation = %q, want %q", method, first, want)
 			}
 			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
 			if mentionsProvider := strings.Contains(formatted,
@@ -142,7 +142,7 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 			}
 			for _, clauses := range []int{0, c.clauses - 1} {
 				if w := s.Why(r, clauses); !reflect.DeepEqual(w, want) {
-					t.Errorf("%s, with %d clauses: %+v", name, clauses, w)
+					t.Errorf("%s: Why() with a budget of %d clauses = %+v, want %+v", name, clauses, w, want)
 				}
 			}
 		}

@@ -40,7 +40,7 @@ func TestPattern(t *testing.T) {
 		}
 		for _, v := range c.no {
 			if c.pattern.Match(v) {
-				t.Errorf("%s matches %q", &c.pattern, v)
+				t.Errorf("pattern %s: Match(%q) = true, want false", &c.pattern, v)
 			}
 		}
 		if got := c.pattern.String(); got != c.described {
@@ -52,7 +52,7 @@ func TestPattern(t *testing.T) {
 func TestRegexErrors(t *testing.T) {
 	for _, expr := range []string{"(", "a)|(b", `\C`, "(?=a)", strings.Repeat("a", maxRegexLength+1)} {
 		if _, err := Regex(expr); err == nil {
-			t.Errorf("%.20q compiles", expr)
+			t.Errorf("Regex(%.20q compiles) succeeded, want an error", expr)
 		}
 	}
 }
@@ -95,13 +95,13 @@ func TestRegexMatchesLatin1Bytes(t *testing.T) {
 		p := mustRegex(t, expr)
 		for _, v := range []string{"é", "\xe9", "\xc3", "\xa9", "é\xa9", "\xc9", "É", "α", "\u212a", "éé"} {
 			if got := p.Match(v); got != slices.Contains(want, v) {
-				t.Errorf("%s on %q: %v", expr, v, got)
+				t.Errorf("pattern %s: Match(%q) = %v, want %v", expr, v, got, !got)
 			}
 		}
 	}
 	for _, expr := range []string{`\x{100}`, `a\x{2028}`, `[a-\x{100}]`, `\C`} {
 		if p, err := Regex(expr); err == nil {
-			t.Errorf("%s compiles as %v", expr, p)
+			t.Errorf("Regex(%q) = %v, want an error", expr, p)
 		}
 	}
 	mustRegex(t, `\\x{100}`) // an escaped backslash
@@ -156,7 +156,7 @@ func FuzzWithoutFolding(f *testing.F) {
 			if strings.Contains(err.Error(), "too large") {
 				return
 			}
-			t.Fatalf("%q as %q: %v", expr, written, err)
+			t.Fatalf("compiling %q, the expansion of %q: %v", written, expr, err)
 		}
 		if got, want := re.MatchString(v), plain.MatchString(v); got != want {
 			t.Errorf("%q as %q on %q: %v, not %v", expr, written, v, got, want)
@@ -245,7 +245,7 @@ func TestParseInt64(t *testing.T) {
 		"99999999999999999999", "1_0", "0x1",
 	} {
 		if n, ok := parseInt64(s); ok {
-			t.Errorf("%q is %d", s, n)
+			t.Errorf("parseInt64(%q) = %d, true, want false", s, n)
 		}
 	}
 }

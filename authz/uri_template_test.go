@@ -44,7 +44,7 @@ func TestTemplate(t *testing.T) {
 		}
 		for _, path := range c.no {
 			if tmpl.Match(path) {
-				t.Errorf("%s matches %q", c.template, path)
+				t.Errorf("pattern %s: Match(%q) = true, want false", c.template, path)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func TestTemplateErrors(t *testing.T) {
 		"/{a}/{a}", "/{abcdefghijklmnopq}", "/{a}/{b}/{c}/{d}/{e}/{f}", "/*a/b", "/a b", "/é", "/a?b", "/{a}{b}",
 	} {
 		if tmpl, err := ParseTemplate(text); err == nil {
-			t.Errorf("%q parses as %+v", text, tmpl)
+			t.Errorf("ParseTemplate(%q) = %+v, want an error", text, tmpl)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestTemplateErrorMessages(t *testing.T) {
 	} {
 		want = `path template "` + text + `": ` + want
 		if _, err := ParseTemplate(text); err == nil || err.Error() != want {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("ParseTemplate() error = %v, want %s", err, want)
 		}
 	}
 }

@@ -23,12 +23,12 @@ func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 		}
 		m := regexp.MustCompile(pattern).FindSubmatch(raw)
 		if m == nil {
-			t.Fatalf("%s has no %s", file, pattern)
+			t.Fatalf("%s does not match %s", file, pattern)
 		}
 		found[string(m[1])] = append(found[string(m[1])], file)
 	}
 	if len(found) != 1 {
-		t.Errorf("versions differ: %v", found)
+		t.Errorf("versions = versions differ: %v, want all equal", found)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestArchivesContainWorkingBinaries(t *testing.T) {
 				defer func() { _ = f.Close() }()
 				if want := map[string]macho.Cpu{"amd64": macho.CpuAmd64,
 					"arm64": macho.CpuArm64}[target.arch]; f.Cpu != want || f.Type != macho.TypeExec {
-					t.Errorf("a %v for %v", f.Type, f.Cpu)
+					t.Errorf("Mach-O file = %v for %v, want an executable for %v", f.Type, f.Cpu, want)
 				}
 				if target.arch == "arm64" && !hasCodeSignature(f) {
 					t.Error("not signed: macOS ends such a program at its start")
@@ -62,7 +62,8 @@ func TestArchivesContainWorkingBinaries(t *testing.T) {
 				}
 				defer func() { _ = f.Close() }()
 				if f.Machine != pe.IMAGE_FILE_MACHINE_AMD64 || f.Characteristics&pe.IMAGE_FILE_EXECUTABLE_IMAGE == 0 {
-					t.Errorf("machine %x, characteristics %x", f.Machine, f.Characteristics)
+					t.Errorf("PE header: machine %x, characteristics %x, want an amd64 executable",
+						f.Machine, f.Characteristics)
 				}
 			}
 		})
@@ -83,7 +84,7 @@ func checkStaticELF(t *testing.T, binary, arch string) {
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			t.Error("linked dynamically")
+			t.Error("the binary is linked dynamically, want static")
 		}
 	}
 }
@@ -127,7 +128,7 @@ func smokeTest(t *testing.T, version string, command ...string) {
 	t.Helper()
 	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") ||
 		strings.Contains(got, "unknown") {
-		t.Errorf("waypoint version: %s", got)
+		t.Errorf("waypoint version = %q, want version %v with a revision", got, version)
 	}
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "policy.yaml"), []byte(policyYAML), 0o600); err != nil {

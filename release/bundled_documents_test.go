@@ -18,7 +18,7 @@ func TestAbsolutizeLinks(t *testing.T) {
 	}
 	got = string(absolutizeLinks([]byte("![a](docs/a.png)"), "1.2.3"))
 	if want := "![a](https://github.com/gowaypoint/gowaypoint/raw/v1.2.3/docs/a.png)"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+		t.Errorf("absolutizeLinks() = %s, want %s", got, want)
 	}
 	page, err := os.ReadFile("../README.md")
 	if err != nil {

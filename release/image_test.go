@@ -56,7 +56,7 @@ func TestImageLoadsAndRuns(t *testing.T) {
 	}
 	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil ||
 		len(index.Manifests) != expectedIndexImageCount(t) {
-		t.Fatalf("index %+v, %v", index, err)
+		t.Fatalf("index = index %+v, %v, want %v images", index, err, expectedIndexImageCount(t))
 	}
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
 		t.Run(arch, func(t *testing.T) {
@@ -71,12 +71,12 @@ func TestImageLoadsAndRuns(t *testing.T) {
 			} {
 				if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil ||
 					len(m.Layers) != 1 {
-					t.Fatalf("%s: manifest %+v, %v", source, m, err)
+					t.Fatalf("%s: manifest = %+v, %v, want one layer", source, m, err)
 				}
 				var config struct{ Architecture string }
 				if err := json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config); err != nil ||
 					config.Architecture != arch {
-					t.Errorf("%s: architecture %q, %v", source, config.Architecture, err)
+					t.Errorf("%s: architecture = %q, %v, want %v", source, config.Architecture, err, arch)
 				}
 				root := t.TempDir()
 				mustRun(t, "tar", "-xf", blobPath(dir, m.Layers[0].Digest), "-C", root)
@@ -86,7 +86,7 @@ func TestImageLoadsAndRuns(t *testing.T) {
 					runInChroot(t, root, version)
 				} else if got := mustRun(t,
 					append(commandForArch(t, agent, arch), "version", "--short")...); got != version+"\n" {
-					t.Errorf("%s: version %q", source, got)
+					t.Errorf("%s: version = %q, want %v", source, got, version)
 				}
 			}
 		})
@@ -121,7 +121,7 @@ func TestMakeImageCrossBuilds(t *testing.T) {
 	got := mustRun(t, skopeo, "inspect", "--override-arch", other,
 		"oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
 	if !strings.Contains(got, `"Architecture": "`+other+`"`) {
-		t.Errorf("skopeo inspect: %s", got)
+		t.Errorf("skopeo inspect = skopeo inspect: %s, want architecture %v", got, other)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	mustRun(t, skopeo, "copy", "--quiet", "--insecure-policy", "oci-archive:"+archive, "dir:"+dir)
 	var m ociManifest
 	if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
-		t.Fatalf("manifest %+v, %v", m, err)
+		t.Fatalf("manifest = manifest %+v, %v, want one layer", m, err)
 	}
 	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" ||
 		m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
@@ -146,6 +146,6 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	}
 	if chart := mustRun(t, "tar", "-xzOf", packed,
 		"waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
-		t.Errorf("Chart.yaml %s", chart)
+		t.Errorf("Chart.yaml = Chart.yaml %s, want version and appVersion %v", chart, version)
 	}
 }

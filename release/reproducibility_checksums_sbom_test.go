@@ -29,7 +29,7 @@ func TestReleaseIsReproducible(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := string(readFile(t, filepath.Join(out, "SHA256SUMS"))), string(readFile(t, sums)); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
+		t.Errorf("checksums of the second build:\n%s\nwant:\n%s", got, want)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestSBOMListsDependencies(t *testing.T) {
 	}
 	described, err := spdxlib.GetDescribedPackageIDs(doc)
 	if err != nil || !slices.Equal(described, []spdx.ElementID{"Package-gowaypoint"}) {
-		t.Errorf("describes %v, %v", described, err)
+		t.Errorf("described packages = describes %v, %v, want only Package-gowaypoint", described, err)
 	}
 	for name, want := range map[string]string{
 		"gowaypoint": version, "stdlib": "1.", "google.golang.org/grpc": "v1.", "istio.io/api": "v1.",

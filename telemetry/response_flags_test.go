@@ -32,7 +32,7 @@ func TestFlagNames(t *testing.T) {
 			t.Errorf("flag %d has no name", f)
 		}
 		if got, err := ParseFlag(f.String()); err != nil || got != f {
-			t.Errorf("ParseFlag(%q) = %v, %v", f, got, err)
+			t.Errorf("ParseFlag(%q) = %v, %v, want %v", f, got, err, f)
 		}
 	}
 	if _, err := ParseFlag("XX"); err == nil {
@@ -59,7 +59,7 @@ func TestPeerStringAndStructForms(t *testing.T) {
 	}
 	get, ok := PeerFieldGetter("identity")
 	if !ok || get(p) != "spiffe://x" {
-		t.Error("field identity")
+		t.Error(`PeerFieldGetter("identity") did not return spiffe://x`)
 	}
 	if _, ok := PeerFieldGetter("nonsense"); ok {
 		t.Error("field nonsense exists")

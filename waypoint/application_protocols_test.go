@@ -101,7 +101,7 @@ func TestGRPCLocalReplies(t *testing.T) {
 	tc := testgrpc.NewTestServiceClient(m.newHBONEClient("sleep").grpcConn(grpcServiceAddr))
 	_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "RBAC: access denied") {
-		t.Errorf("denied: %v", err)
+		t.Errorf(`EmptyCall() = denied: %v, want PermissionDenied with "RBAC: access denied"`, err)
 	}
 	m.editMainListener(removeRBACFilters)
 	testutil.Eventually(t, "UNAVAILABLE", func() error {
@@ -309,7 +309,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 		<-done
 	}
 	if failed.Load() > 0 || p.connectionCount.Load() != 1 {
-		t.Errorf("%d failed, %d connections", failed.Load(), p.connectionCount.Load())
+		t.Errorf("got %d failures and %d connections, want 0 and 1", failed.Load(), p.connectionCount.Load())
 	}
 }
 

@@ -151,7 +151,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	for range 40 {
 		status, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
 		if status != 200 || !strings.HasPrefix(body, "Hello version: v") {
-			t.Fatalf("GET: %d %q", status, body)
+			t.Fatalf("GET response = GET: %d %q, want 200 with a greeting", status, body)
 		}
 		seen[body[:17]] = true
 	}
@@ -168,10 +168,10 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusForbidden {
-		t.Errorf("HEAD: %d", resp.StatusCode)
+		t.Errorf("HEAD status = HEAD: %d, want 403", resp.StatusCode)
 	}
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/nowhere", ""); status != 404 {
-		t.Errorf("no route: %d", status)
+		t.Errorf("status without a route = no route: %d, want 404", status)
 	}
 	if status, _ := doRequest(t, c, "POST", "http://helloworld:5000/nowhere", ""); status != 403 {
 		t.Errorf("POST to a path without a route = policy comes before routes: %d, want 403 from the policy", status)
@@ -200,12 +200,12 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 		"Seen-X-Forwarded-Client-Cert": "", "Seen-X-Envoy-Original-Path": "/shop/hello",
 		"X-Envoy-Decorator-Operation": "helloworld.default.svc.cluster.local:5000/*"} {
 		if got := resp.Header.Get(h); got != want {
-			t.Errorf("%s: %q, want %q", h, got, want)
+			t.Errorf("header %s = %q, want %q", h, got, want)
 		}
 	}
 	for _, h := range []string{"Date", "X-Envoy-Upstream-Service-Time", "Seen-X-Request-Id"} {
 		if resp.Header.Get(h) == "" {
-			t.Errorf("no %s", h)
+			t.Errorf("header no %s is missing", h)
 		}
 	}
 }
@@ -280,7 +280,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 		line, err := r.ReadString('\n')
 		testutil.NoError(t, err)
 		if line != "220 who are you?\n" {
-			t.Fatalf("greeting %q", line)
+			t.Fatalf(`greeting = greeting %q, want "220 who are you?"`, line)
 		}
 		_, err = io.WriteString(conn, "me\n")
 		testutil.NoError(t, err)
@@ -288,7 +288,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 		rest, err := io.ReadAll(r)
 		testutil.NoError(t, err)
 		if string(rest) != "hello me\nbye\n" {
-			t.Fatalf("rest %q", rest)
+			t.Fatalf(`rest of the session = rest %q, want "hello me" and "bye"`, rest)
 		}
 	}
 }
@@ -353,12 +353,12 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	if status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
-		t.Errorf("HTTP/1.1: %d %q", status, body)
+		t.Errorf("HTTP/1.1 response = HTTP/1.1: %d %q, want 200 with the echoed request", status, body)
 	}
 	if status, body := doRequest(t, c.http2Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
-		t.Errorf("HTTP/2: %d %q", status, body)
+		t.Errorf("HTTP/2 response = HTTP/2: %d %q, want 200 with the echoed request", status, body)
 	}
 	for range 4 {
 		conn, err := c.openTunnel(protocolSniffingServiceAddr)
@@ -366,7 +366,7 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 		_, err = io.WriteString(conn, "ping")
 		testutil.NoError(t, err)
 		if b, _ := io.ReadAll(conn); string(b) != "pong" {
-			t.Errorf("TCP: %q", b)
+			t.Errorf(`TCP reply = TCP: %q, want "pong"`, b)
 		}
 	}
 }
@@ -392,7 +392,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	}}}
 	post := func() int { s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
 	if s := post(); s != 403 {
-		t.Fatalf("before: %d", s)
+		t.Fatalf("POST status before the policy change = before: %d, want 403", s)
 	}
 	before := m.server.CompiledConfig().Version
 	m.editMainListener(removeRBACFilters)
@@ -403,7 +403,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 		return nil
 	})
 	if s := post(); s != 200 {
-		t.Errorf("after: %d", s)
+		t.Errorf("POST status after the policy change = after: %d, want 200", s)
 	}
 	if dials.Load() != 1 {
 		t.Errorf("%d tunnels: the point is one that was kept", dials.Load())

@@ -120,7 +120,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`none - denied: ` + reason,
 	}
 	if got := waitForFileLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
-		t.Errorf("got\n%s", strings.Join(got, "\n"))
+		t.Errorf("access log:\ngot\n%s\nwant:\n%v", strings.Join(got, "\n"), strings.Join(want, " "))
 	}
 	if got := waitForFileLines(t, stock, 2)[1]; !strings.Contains(got,
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
@@ -129,12 +129,12 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	// The second request reuses the tunnel and is never forwarded.
 	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} {
 		if got := waitForFileLines(t, timed, 2)[i]; !regexp.MustCompile(want).MatchString(got) {
-			t.Errorf("times %s", got)
+			t.Errorf("logged times = %q, want a match for %v", got, want)
 		}
 	}
 	const tcp = `rbac_access_denied_matched_policy[none] none - denied: no ALLOW policy matched: no policy has a rule that can match`
 	if got := waitForFileLines(t, sessions, 1)[0]; got != tcp {
-		t.Errorf("got %s\nwant %s", got, tcp)
+		t.Errorf("session log = %s\nwant %s", got, tcp)
 	}
 	testutil.Eventually(t, "the log of denials", func() error {
 		for _, want := range []string{
@@ -158,7 +158,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="enforced"} 2`,
 	} {
 		if !strings.Contains(b.String(), want+"\n") {
-			t.Errorf("no %s", want)
+			t.Errorf("the metrics do not contain no %s", want)
 		}
 	}
 }
@@ -183,6 +183,7 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
 		!strings.HasSuffix(got[1],
 			` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
-		t.Errorf("got\n%s", strings.Join(got, "\n"))
+		t.Errorf("access log:\ngot\n%s\nwant no reason on the first line and the closest rule on the second",
+			strings.Join(got, "\n"))
 	}
 }

@@ -67,7 +67,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		t.Errorf("GOAWAY arrived after GOAWAY came after %v, want at most 1s", d)
 	}
 	if m.server.Ready() == nil {
-		t.Error("still ready")
+		t.Error("Ready() during the drain = nil, want an error")
 	}
 	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
 		t.Errorf("a new tunnel: %v", err)
@@ -86,7 +86,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	select {
 	case err := <-m.waypointExitErr:
 		if err != nil {
-			t.Errorf("Run: %v", err)
+			t.Errorf("Run() failed: Run: %v", err)
 		}
 		m.waypointExitErr <- nil
 	case <-time.After(grace + 5*time.Second):

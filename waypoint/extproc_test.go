@@ -153,7 +153,7 @@ func TestExternalProcessor(t *testing.T) {
 			body, _ := io.ReadAll(resp.Body)
 			testutil.NoError(t, resp.Body.Close())
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
-				t.Errorf("got %q, want %q", got, c.want)
+				t.Errorf("response = %q, want %q", got, c.want)
 			}
 			testutil.Eventually(t, "the end of the conversation", func() error {
 				return checkNoGoroutineStackContains("filters/extproc.")

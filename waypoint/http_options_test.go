@@ -238,7 +238,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err != io.EOF || time.Since(begin) < idle {
-			t.Errorf("after %v: %v", time.Since(begin), err)
+			t.Errorf("the idle connection ended after %v with %v, want EOF after at least %v",
+				time.Since(begin), err, idle)
 		}
 	case <-time.After(20 * time.Second):
 		t.Error("the idle client connection is still open after 20s, want it closed")

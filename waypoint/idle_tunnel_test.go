@@ -50,7 +50,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 		for _, h := range clients {
 			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 ||
 				!strings.HasPrefix(body, "Hello") {
-				t.Fatalf("round %d: %d %q", round, s, body)
+				t.Fatalf("round %d: response = %d %q, want 200 with a greeting", round, s, body)
 			}
 		}
 		if round == 1 {

@@ -211,7 +211,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 		if resp.StatusCode != tc.want {
-			t.Errorf("%s: %d, want %d", name, resp.StatusCode, tc.want)
+			t.Errorf("%s: status = %d, want %d", name, resp.StatusCode, tc.want)
 		}
 		_ = conn.Close()
 	}
@@ -294,7 +294,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	})
 	if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 ||
 		!strings.Contains(body, "connection termination") {
-		t.Errorf("breaks off: %d %q", s, body)
+		t.Errorf("response after the backend closed = breaks off: %d %q, want 503 for connection termination", s, body)
 	}
 	if n := broken.Load(); n != 1 {
 		t.Errorf("a request that may have been acted on was sent %d times", n)

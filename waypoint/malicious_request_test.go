@@ -106,7 +106,7 @@ func expectErrorStatusOrReset(t *testing.T, s *h2.Stream) {
 	}
 	testutil.NoError(t, err)
 	if h.Status < 400 {
-		t.Errorf("status %d", h.Status)
+		t.Errorf("status = status %d, want 400 or higher", h.Status)
 	}
 }
 

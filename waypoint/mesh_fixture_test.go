@@ -136,7 +136,7 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 		select {
 		case err := <-m.waypointExitErr:
 			if err != nil {
-				m.t.Error("the server:", err)
+				m.t.Errorf("the server failed: %v", err)
 			}
 		case <-time.After(20 * time.Second):
 			m.t.Error("the server does not end")

@@ -27,6 +27,6 @@ func TestMetricLabelsUseNodeAttributes(t *testing.T) {
 	chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), Protocol: telemetry.HTTP11, ResponseCode: 200})
 	var got strings.Builder
 	if err := r.WriteProxy(&got); err != nil || !strings.Contains(got.String(), `node="waypoint~1"`) {
-		t.Errorf("error %v, metrics:\n%s", err, &got)
+		t.Errorf("WriteProxy() = %v, want node=\"waypoint~1\" in:\n%s", err, &got)
 	}
 }

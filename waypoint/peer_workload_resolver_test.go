@@ -69,14 +69,14 @@ func TestPeerForEndpoint(t *testing.T) {
 		switch {
 		case c.want == nil && got == nil:
 		case c.want == nil || got == nil:
-			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+			t.Errorf("%s: findWorkloadForEndpoint() = %+v, want %+v", name, got, c.want)
 		case got.Workload != c.want.Workload || got.CanonicalService != c.want.CanonicalService ||
 			c.want.Cluster != "" && *got != *c.want ||
 			c.want.CanonicalRevision != "" && got.CanonicalRevision != c.want.CanonicalRevision:
-			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+			t.Errorf("%s: findWorkloadForEndpoint() = %+v, want %+v", name, got, c.want)
 		}
 		if again := p.findWorkloadForEndpoint(&c.ep, c.info); again != got {
-			t.Errorf("%s: another pointer", name)
+			t.Errorf("%s: another pointer: the second lookup returned another pointer, want the cached peer", name)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 		for end < 0 || have < end+simpleResponseBodySize {
 			k, err := c.Read(buf[have:])
 			if err != nil {
-				t.Errorf("after %q: %v", buf[:have], err)
+				t.Errorf("Read() failed after after %q: %v", buf[:have], err)
 				return
 			}
 			have += k

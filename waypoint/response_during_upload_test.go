@@ -128,7 +128,7 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 			status, body := doRequest(t, protocol(cl, httpServiceAddr), http.MethodPost, "http://helloworld:5000/hello",
 				strings.Repeat("x", size))
 			if status != http.StatusRequestEntityTooLarge || body != "too much" {
-				t.Errorf("%s, %d bytes: %d %q", name, size, status, body)
+				t.Errorf(`%s, %d bytes: response = %d %q, want 413 "too much"`, name, size, status, body)
 			}
 			cl.conn.Close(nil)
 		}

@@ -133,7 +133,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				}
 				for _, l := range labels {
 					if !strings.Contains(line, l) {
-						t.Errorf("no %s in %s", l, line)
+						t.Errorf("output does not contain %s:\n%s", l, line)
 					}
 				}
 			}
@@ -166,7 +166,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			" envoy://internal_client_address/ 10.96.244.186:5000 127.0.0.1:", " - default.hello.0",
 		} {
 			if !strings.Contains(lines[0], want) {
-				t.Errorf("no %q in %s", want, lines[0])
+				t.Errorf("output does not contain %q:\n%s", want, lines[0])
 			}
 		}
 	})
@@ -177,7 +177,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			select {
 			case s = <-spans:
 			case <-time.After(15 * time.Second):
-				t.Fatal("no span")
+				t.Fatal("timed out waiting for a span")
 			}
 			tags, _ := s["tags"].(map[string]any)
 			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" ||
@@ -189,7 +189,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			for _, a := range s["annotations"].([]any) {
 				name, took, _ := strings.Cut(fmt.Sprint(a.(map[string]any)["value"]), " ")
 				if d, err := time.ParseDuration(took); err != nil || d < 0 || d > 10*time.Second {
-					t.Errorf("annotation %v", a)
+					t.Errorf("annotation = annotation %v, want a duration of at most 10s", a)
 				}
 				hops = append(hops, name)
 			}

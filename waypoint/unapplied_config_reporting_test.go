@@ -62,7 +62,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	get := func(path string, want int) {
 		t.Helper()
 		if s, body := doRequest(t, client, "GET", "http://helloworld:5000"+path, ""); s != want {
-			t.Errorf("%s: %d %q, want %d", path, s, body, want)
+			t.Errorf("GET %s = %d %q, want %d", path, s, body, want)
 		}
 	}
 	get("/hello", 200)

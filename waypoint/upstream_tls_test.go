@@ -180,11 +180,11 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 	h := c.http1Client(httpServiceAddr)
 	for range 200 {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
-			t.Errorf("over TLS: %d", s)
+			t.Errorf("GET status over TLS = over TLS: %d, want 200", s)
 		}
 	}
 	if failed := stop(); failed > 0 {
-		t.Errorf("%d requests failed", failed)
+		t.Errorf("%d requests failed requests failed, want 0", failed)
 	}
 	if n := plain.Load(); n > 0 {
 		t.Errorf("%d requests in plain text", n)

@@ -98,7 +98,8 @@ func TestErrorDetailIsBounded(t *testing.T) {
 	}
 	got := errorDetail(TypeListener, many).GetMessage()
 	if len(got) > maxErrorDetailBytes+100 || !utf8.ValidString(got) {
-		t.Errorf("%d bytes, UTF-8 %v", len(got), utf8.ValidString(got))
+		t.Errorf("errorDetail() = %d bytes with valid UTF-8 = %v, want valid and about %v at most",
+			len(got), utf8.ValidString(got), maxErrorDetailBytes)
 	}
 	if !strings.HasPrefix(got, "Error adding/updating listener(s) r0: f: ") || !strings.HasSuffix(got, " more") {
 		t.Errorf("errorDetail() = %q … %q, want it to start with listener r0 and end with a count of the rest",
@@ -141,11 +142,11 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	}
 	u := m.receiveResponse(clusterResponse(n - 2))
 	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {
-		t.Fatalf("update %v", u)
+		t.Fatalf("update = update %v, want two removals and no changes", u)
 	}
 	m.finishResponse(nil, time.Now())
 	if got := len(m.snapshotForTypeURL(TypeCluster).Entries); got != n-2 {
-		t.Errorf("%d are held", got)
+		t.Errorf("the cache has %d are held entries, want %v", got, n-2)
 	}
 	// Only the first response is treated as complete.
 	if u := m.receiveResponse(clusterResponse(1)); u != nil {

@@ -143,11 +143,11 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		return cp.sawRequest("send CDS ACK") && cp.sawRequest("send EDS ACK") && cp.sawRequest("send LDS ACK")
 	})
 	if !cp.sawRequest("send CDS node=" + cp.nodeID) {
-		t.Errorf("no node: %q", cp.requests)
+		t.Errorf("requests = no node: %q, want a CDS request with the node", cp.requests)
 	}
 	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 ||
 		s.BytesSent == 0 {
-		t.Errorf("status %+v", s)
+		t.Errorf("Status() = status %+v, want connected on one stream, with traffic and no failures", s)
 	}
 
 	// The handler receives the change to one cluster and the removal of
@@ -165,7 +165,7 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	}
 	m, err := r.Message()
 	if err != nil || m.(*clusterv3.Cluster).GetAltStatName() != "changed" {
-		t.Errorf("cache holds %v, %v", m, err)
+		t.Errorf("cached cluster = cache holds %v, %v, want the changed version", m, err)
 	}
 	if _, ok := c.Get(TypeEndpoint, "b"); ok {
 		t.Error("the endpoints of b are still in the cache")
@@ -184,10 +184,10 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	s := c.Snapshot(TypeListener)
 	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil ||
 		s.Entries[1].Failure != nil {
-		t.Errorf("snapshot %+v", s)
+		t.Errorf("Snapshot() = snapshot %+v, want two entries, the first rejected with its last accepted version", s)
 	}
 	if got := c.Status().Streams; got != 1 {
-		t.Errorf("%d streams", got)
+		t.Errorf("Streams = %d streams, want 1", got)
 	}
 }
 

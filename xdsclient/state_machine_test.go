@@ -24,7 +24,7 @@ import (
 func TestStateMachineScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 2 {
-		t.Fatalf("fixtures missing: %v %v", files, err)
+		t.Fatalf("Glob() = %v, %v, want at least two fixtures", files, err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {

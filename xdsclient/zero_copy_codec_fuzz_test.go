@@ -27,7 +27,7 @@ func FuzzDecodeResponse(f *testing.F) {
 			t.Fatalf("decodeResponse() = %v, want protobuf's %v", err, wantErr)
 		}
 		if err == nil && !proto.Equal(want, got) {
-			t.Errorf("%v, proto has %v", got, want)
+			t.Errorf("decodeResponse() = %v, want protobuf's %v", got, want)
 		}
 	})
 }

@@ -92,10 +92,10 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		}
 		good++
 		if !proto.Equal(want, got) {
-			t.Fatalf("%x:\n%v\nproto has\n%v", raw[:min(len(raw), 100)], got, want)
+			t.Fatalf("decodeResponse(%x) =\n%v\nwant protobuf's\n%v", raw[:min(len(raw), 100)], got, want)
 		}
 	}
 	if good < 50 {
-		t.Errorf("only %d decode", good)
+		t.Errorf("only %d decode inputs decoded, want at least 50", good)
 	}
 }

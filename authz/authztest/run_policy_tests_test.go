@@ -31,7 +31,7 @@ func TestRunReportsFailingCase(t *testing.T) {
 		"not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
 	} {
 		if !strings.Contains(string(out), want) {
-			t.Errorf("no %q in\n%s", want, out)
+			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 			r, cartAddMethod, client)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
-		t.Errorf("identity %q", id)
+		t.Errorf("peer principal = identity %q, want %q", id, webIdentity)
 	}
 	for i, want := range []string{"ops", "dev", ""} {
 		if got, ok := r.Headers.Header("x-team", i); got != want || ok != (want != "") {
@@ -81,10 +81,10 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		}
 	}
 	if got, ok := r.Headers.Header("x-bin", 0); !ok || got != base64.RawStdEncoding.EncodeToString([]byte("\x00\xff")) {
-		t.Errorf("x-bin: %q", got)
+		t.Errorf("x-bin header = x-bin: %q, want its bytes in unpadded base64", got)
 	}
 	if r.Metadata == nil {
-		t.Error("no claims")
+		t.Error("Metadata = nil, want the claims")
 	}
 
 	// Unknown attributes stay unset, so that policies that test them fail
@@ -187,12 +187,13 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 					return nil, nil //nolint:nilnil // the response is not used
 				})
 			if served != (c.wantReason == "") || served != (err == nil) {
-				t.Fatalf("served: %t, %v", served, err)
+				t.Fatalf("served = %t with error %v, want served = %v", served, err, c.wantReason == "")
 			}
 			if err != nil && (status.Code(err) != codes.PermissionDenied ||
 				status.Convert(err).Message() != "RBAC: access denied" ||
 				!strings.Contains(log.String(), c.wantReason)) {
-				t.Errorf("%v; log %s", err, log.String())
+				t.Errorf("error = %v, log = %s, want PermissionDenied and the logged reason %q",
+					err, log.String(), c.wantReason)
 			}
 		})
 	}
@@ -225,7 +226,7 @@ func TestDenialLogContents(t *testing.T) {
 		}
 		for _, want := range c.want {
 			if !strings.Contains(log.String(), want) {
-				t.Errorf("%s, want %s", log.String(), want)
+				t.Errorf("log = %s, want it to contain %s", log.String(), want)
 			}
 		}
 	}
@@ -251,7 +252,8 @@ func TestDenialLogSuggestsIdentityOptionOnlyIfItWouldHelp(t *testing.T) {
 		_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{}`))(incomingContext(tcpPeer(c.state)), nil,
 			&grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil)
 		if status.Code(err) != codes.PermissionDenied || strings.Contains(log.String(), "Options.Identity") {
-			t.Errorf("%s: %v; log %s", name, err, log.String())
+			t.Errorf("%s: error = %v, log = %s, want PermissionDenied without a hint about Options.Identity",
+				name, err, log.String())
 		}
 	}
 }

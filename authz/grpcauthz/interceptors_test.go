@@ -128,7 +128,8 @@ func TestDenialLogNamesClient(t *testing.T) {
 		credentials.NewTLS(ca.ClientConfig(webIdentity)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+webIdentity) ||
 		!strings.Contains(log.String(), "address=127.0.0.1:") {
-		t.Errorf("%v; log %s", err, log.String())
+		t.Errorf("error = %v, log = %s, want PermissionDenied with the client's identity and address logged",
+			err, log.String())
 	}
 }
 

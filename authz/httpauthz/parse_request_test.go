@@ -54,7 +54,7 @@ func TestRequestTargetParsing(t *testing.T) {
 		got, err := httpauthz.Options{}.Request(r)
 		if c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) {
-				t.Errorf("%s %s%v: %v, want %s", r.Method, c.target, c.url, err, c.err)
+				t.Errorf("Request(%s %s%v) error = %v, want %s", r.Method, c.target, c.url, err, c.err)
 			}
 			continue
 		}

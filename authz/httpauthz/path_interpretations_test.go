@@ -55,7 +55,7 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 		for target := range strings.FieldsSeq(c.targets) {
 			for how, chain := range map[string]httpauthz.Source{"DENY of": deny, "ALLOW but": except} {
 				if code, _ := serveRequestTarget(t, chain, target); code != http.StatusForbidden {
-					t.Errorf("%s %s: %s gets %d", how, c.denied, target, code)
+					t.Errorf("DENY %s %s: GET %s = %d, want 403", how, c.denied, target, code)
 				}
 			}
 			if code, _ := serveRequestTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
@@ -117,7 +117,7 @@ func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !slices.Equal(slices.Sorted(slices.Values(r.OtherPaths)), slices.Sorted(slices.Values(want))) {
-			t.Errorf("%s: %q, want %q", target, r.OtherPaths, want)
+			t.Errorf("OtherPaths of %s = %q, want %q", target, r.OtherPaths, want)
 		}
 	}
 }

@@ -125,10 +125,10 @@ func TestUnusableProviderDeniesRequests(t *testing.T) {
 		got := rules.Custom[0]
 		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) ||
 			(got.HTTP == nil) != (c.want != "") {
-			t.Errorf("%s: %q, want %q", c.providers, got.Bad, c.want)
+			t.Errorf("providers %s: Bad = %q, want %q", c.providers, got.Bad, c.want)
 		}
 		if noted := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); noted != (c.want != "") {
-			t.Errorf("%s: notes %q", c.providers, rules.Notes)
+			t.Errorf("providers %s: notes = %q, want a note about denials = %v", c.providers, rules.Notes, c.want != "")
 		}
 	}
 }
@@ -236,7 +236,7 @@ func TestInvalidUTF8IsRejected(t *testing.T) {
 	p = customPolicy("p")
 	p.Name = "\xff"
 	if _, err := Compile([]Policy{p}, helloworldTarget); err == nil {
-		t.Error("no error")
+		t.Error("Compile() with invalid UTF-8 succeeded, want an error")
 	}
 }
 
@@ -254,7 +254,7 @@ func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 		target.Providers, target.Unvalidated = providers, true
 		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad,
 			want) || got.HTTP != nil {
-			t.Errorf("%q, want %q", got.Bad, want)
+			t.Errorf("Bad = %q, want %q", got.Bad, want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 			"ambient": Ambient, "sidecar": HasSidecar, "none": NotInMesh, "unknown": ModeUnknown,
 		}[w.Mode]
 		if !ok {
-			t.Fatalf("mode %q", w.Mode)
+			t.Fatalf("unknown mode mode %q", w.Mode)
 		}
 		w.Workload.Mode = mode
 		m.Workloads = append(m.Workloads, w.Workload)
@@ -59,7 +59,7 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/enforce/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	var seen []Pitfall
 	ran := 0

@@ -24,7 +24,7 @@ func TestHTTPFilterOrder(t *testing.T) {
 		got = append(got, f.GetName())
 	}
 	if want := []string{httpRBACFilter, httpExtAuthzFilter, jwtFilterName, httpRBACFilter}; !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("filter order = %v, want %v", got, want)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestFiltersMarshalDeterministically(t *testing.T) {
 func TestPanicsIfRBACRulesCannotBeMarshaled(t *testing.T) {
 	defer func() {
 		if got := fmt.Sprint(recover()); !strings.Contains(got, "UTF-8") {
-			t.Errorf("panic: %s", got)
+			t.Errorf("panic = %q, want one about UTF-8", got)
 		}
 	}()
 	rules := Rules{
@@ -72,7 +72,7 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 		"** must be the last wildcard": template, "headers are not available in a network filter": headers,
 	} {
 		if chain, err := rules.Chain(); chain != nil || err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("Chain() error = %v, want %s", err, want)
 		}
 	}
 }

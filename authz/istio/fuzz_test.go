@@ -17,7 +17,7 @@ import (
 func FuzzCompile(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		f.Fatal("no fixtures", err)
+		f.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		raw, err := os.ReadFile(file)

@@ -11,7 +11,7 @@ func TestParseVersion(t *testing.T) {
 		"1.28.300": versionFromMinorAndPatch(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
-			t.Errorf("%q: %v, %v, want %v", s, got, err, want)
+			t.Errorf("ParseVersion(%q) = %v, %v, want %v", s, got, err, want)
 		}
 	}
 	for _, s := range []string{"1.23.9", "1", "2.0", "1.x", "1.27.3.4", "latest", "2.27", "1.27.x", "1.27.65536"} {
@@ -70,7 +70,7 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 			for patch := range Version(12) {
 				v := versionFromMinorAndPatch(Version(24+i), patch)
 				if want := first != '-' && patch >= Version(first-'0'); change.has(v) != want {
-					t.Errorf("%s: %s: %v, want %v", name, v, !want, want)
+					t.Errorf("%s: has(%s) = %v, want %v", name, v, !want, want)
 				}
 			}
 		}

@@ -33,7 +33,8 @@ func TestGatewayClassAttachment(t *testing.T) {
 				},
 			})
 		if (got == "") != c.want {
-			t.Errorf("%v, class %s in %s: %q", c.version, c.name, c.namespace, got)
+			t.Errorf("%v, class %s in %s: policyNotApplicableReason() = %q, want applicable = %v",
+				c.version, c.name, c.namespace, got, c.want)
 		}
 	}
 }
@@ -79,7 +80,7 @@ func TestWhichPoliciesApplyToGatewayAndApplicationPods(t *testing.T) {
 			_, want, _ = strings.Cut(want, " ")
 			if got := target.policyNotApplicableReason("AuthorizationPolicy", c.namespace,
 				c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
-				t.Errorf("%s %v: %q, want %q", c.namespace, c.policy, got, want)
+				t.Errorf("policyNotApplicableReason(%s, %v) = %q, want %q", c.namespace, c.policy, got, want)
 			}
 		}
 	}

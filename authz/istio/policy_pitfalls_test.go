@@ -87,7 +87,7 @@ func TestReportsWhichProxyTypesEnforcePolicy(t *testing.T) {
 	} {
 		e := analyzeWherePolicyIsEnforced(t, m, parsePolicy(t, "shop", fields))
 		if got := formatEnforcement(e); got != want+"\n" {
-			t.Errorf("%s:\n%swant %s", fields, got, want)
+			t.Errorf("enforcement of %s:\n%swant %s", fields, got, want)
 		}
 		if e.Policy != (Object{"security.istio.io", "AuthorizationPolicy", "shop", "p"}) {
 			t.Errorf("analyzed policy = the answer is about %#v, want shop/p", e.Policy)
@@ -136,7 +136,7 @@ func TestMisconfiguredTargetRefsAreReported(t *testing.T) {
 		m := newShopMesh("cart")
 		m.Version = c.version
 		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, c.policy)); got != c.want {
-			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
+			t.Errorf("%v, %v %v: warnings = %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestAllowPolicyBlockingIngressGatewayWarnsOnce(t *testing.T) {
 		`action: DENY, ` + webNamespaceSourceRulesYAML:                                                       "",
 	} {
 		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, parsePolicy(t, "shop", fields))); got != want {
-			t.Errorf("%s: %q, want %q", fields, got, want)
+			t.Errorf("%s: warnings = %q, want %q", fields, got, want)
 		}
 	}
 }
@@ -184,7 +184,8 @@ func TestWorkloadTrafficNeedsWorkloadWaypoint(t *testing.T) {
 		bySelector := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m,
 			parsePolicy(t, "shop", cartSelector+", "+webNamespaceSourceRulesYAML)))
 		if attached != c.attached || bySelector != c.bySelector {
-			t.Errorf("%+v: %q and %q", c, attached, bySelector)
+			t.Errorf("%+v: warnings = %q when attached and %q by selector, want the case's values",
+				c, attached, bySelector)
 		}
 	}
 }
@@ -235,7 +236,7 @@ func TestBypassableWaypointIsReported(t *testing.T) {
 		}
 		for _, target := range []string{cartTargetRefs, waypointTargetRefs} {
 			if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, in("shop", target))); got != want {
-				t.Errorf("%s, %s: %q, want %q", name, target, got, want)
+				t.Errorf("%s, %s: warnings = %q, want %q", name, target, got, want)
 			}
 		}
 	}
@@ -282,7 +283,7 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 		m := newShopMesh("cart")
 		m.Version, m.Workloads[0].Mode = c.version, c.mode
 		if got := formatPolicyWarnings(analyzeWherePolicyIsEnforced(t, m, c.policy)); got != c.want {
-			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
+			t.Errorf("%v, %v %v: warnings = %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
 }
@@ -335,7 +336,7 @@ func TestPitfallTextAbbreviatesServiceList(t *testing.T) {
 	} {
 		if e := analyzeWherePolicyIsEnforced(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 ||
 			!strings.HasPrefix(e.Traps[0].Text, c.want) {
-			t.Errorf("%s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
+			t.Errorf("pitfalls of %s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func TestValidateRules(t *testing.T) {
 	} {
 		p := parsePolicy(t, "default", `rules: [{`+c.rule+`}]`)
 		if err := p.Validate(c.version); errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
-			t.Errorf("%v: %s: %v, want %q", c.version, c.rule, err, c.want)
+			t.Errorf("%v: Validate(%s) = %v, want %q", c.version, c.rule, err, c.want)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestValidateAgreesWithCompile(t *testing.T) {
 		_, err := Compile([]Policy{p}, helloworldTarget)
 		for _, err := range []error{err, p.Validate(Newest)} {
 			if errorWithoutPrefix(err, "AuthorizationPolicy default/p: ") != want {
-				t.Errorf("%v, want %q", err, want)
+				t.Errorf("Compile() error = %v, want %q", err, want)
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 			fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
 		if err := p.Validate(Newest); errorWithoutPrefix(err,
 			"AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
-			t.Errorf("%s: %v, want %q", field, err, want)
+			t.Errorf("Validate() with %s = %v, want %q", field, err, want)
 		}
 	}
 }

@@ -79,11 +79,11 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 		target := helloworldTarget
 		if _, err := Authenticate(objects,
 			target); errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
-			t.Errorf("%s: %v, want %q", fields, err, want)
+			t.Errorf("Authenticate(%s) error = %v, want %q", fields, err, want)
 		}
 		target.Unvalidated = true
 		if _, err := Authenticate(objects, target); err != nil {
-			t.Errorf("%s, unvalidated: %v", fields, err)
+			t.Errorf("Authenticate(%s) without validation failed: %v", fields, err)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	} {
 		if _, err := Authenticate([]RequestAuthentication{o},
 			helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Authenticate() error = %v, want %q", err, want)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestSpaceDelimitedClaims(t *testing.T) {
 	for v, want := range map[Version][]string{V127: {"scope", "permission"}, Newest: {"permission", "roles", "scope"}} {
 		rule := jwtRuleWithSourceResource{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}
 		if got := spaceDelimitedClaims(rule, v); !slices.Equal(got, want) {
-			t.Errorf("%v: %v, want %v", v, got, want)
+			t.Errorf("spaceDelimitedClaims() in %v = %v, want %v", v, got, want)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func TestIPBlocksMatchTunnelClient(t *testing.T) {
 			for client, matches := range map[string]bool{"10.2.0.1": true, "10.1.0.1": false, "192.0.2.1": false} {
 				if got := chain.Decide(&authz.Request{HTTP: true,
 					DirectRemoteIP: netip.MustParseAddr(client)}); got.Allowed != (matches == (action == "ALLOW")) {
-					t.Errorf("%v, %s, client %s: allowed %v", v, action, client, got.Allowed)
+					t.Errorf("%v, %s, client %s: allowed = %v, want %v", v, action, client, got.Allowed, !got.Allowed)
 				}
 			}
 		}
@@ -109,12 +109,14 @@ func TestInvalidValuesAreDropped(t *testing.T) {
 		wantSkipped := func(end string) []Skipped { return []Skipped{{"default", "p", "rules[0]: " + c.reason + end}} }
 		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 ||
 			!slices.Equal(got.Skipped, wantSkipped(": the rule is ignored")) {
-			t.Errorf("ALLOW %s: %v; skipped %v", c.rule, got.Allow.Enforced, got.Skipped)
+			t.Errorf("ALLOW %s: rules = %v, skipped = %v, want the rule ignored and reported",
+				c.rule, got.Allow.Enforced, got.Skipped)
 		}
 		got := rules("DENY", c.rule)
 		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) ||
 			!slices.Equal(got.Skipped, wantSkipped(": the rule is enforced without this value")) {
-			t.Errorf("DENY %s: %v; skipped %v", c.rule, got.Deny.Enforced, got.Skipped)
+			t.Errorf("DENY %s: rules = %v, skipped = %v, want the value dropped and reported",
+				c.rule, got.Deny.Enforced, got.Skipped)
 		}
 	}
 }
@@ -157,7 +159,7 @@ func TestParseClaimPath(t *testing.T) {
 		"a": nil, "[a": nil, "a]": nil, "[a][b": nil,
 	} {
 		if got, err := parseClaimPath(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
-			t.Errorf("%s: %q, %v, want %q", path, got, err, want)
+			t.Errorf("parseClaimPath(%q) = %q, %v, want %q", path, got, err, want)
 		}
 	}
 }
@@ -179,7 +181,7 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 		for i, claim := range []string{"iss", "sub"} {
 			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got,
 				metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
-				t.Errorf("%s: %v, want %v", value, got, want[i])
+				t.Errorf("principal for %s = %v, want %v", value, got, want[i])
 			}
 		}
 	}
@@ -231,7 +233,7 @@ func TestExpandPrincipalAliases(t *testing.T) {
 		"old.test/ns/a/*":         "old.test/ns/a/*",
 	} {
 		if got := strings.Join(tr.expandPrincipalAliases([]string{principal}), " "); got != want {
-			t.Errorf("%s: %s, want %s", principal, got, want)
+			t.Errorf("expandPrincipalAliases(%q) = %s, want %s", principal, got, want)
 		}
 	}
 }
@@ -277,7 +279,7 @@ func TestRulesReducedForZtunnel(t *testing.T) {
 				parsePolicy(t, "default", helloworldTargetRefs+`, action: `+c.action+`, rules: [`+c.want+`]`)))
 		}
 		if !proto.Equal(got, want) {
-			t.Errorf("%s %s: %v, want %v", c.action, c.rule, got, want)
+			t.Errorf("%s %s: ztunnel rules = %v, want %v", c.action, c.rule, got, want)
 		}
 	}
 }

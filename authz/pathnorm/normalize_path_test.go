@@ -73,7 +73,7 @@ func TestNormalize(t *testing.T) {
 	} {
 		got, _, ok := Normalize(c.in, c.mode)
 		if !ok || got != c.want {
-			t.Errorf("%+v %q: got %q %v, want %q", c.mode, c.in, got, ok, c.want)
+			t.Errorf("Normalize(%q, %+v) = %q, %v, want %q", c.in, c.mode, got, ok, c.want)
 		}
 	}
 	for _, in := range []string{"/a%00", "/a\x00"} {
@@ -91,7 +91,7 @@ func TestOnlyUnreservedBytesAreDecoded(t *testing.T) {
 			want = "/x" + string(rune(c)) + "y"
 		}
 		if got, _, ok := Normalize(in, Base); !ok || got != want {
-			t.Errorf("%q: got %q %v, want %q", in, got, ok, want)
+			t.Errorf("Normalize(%q) = %q, %v, want %q", in, got, ok, want)
 		}
 	}
 }
@@ -126,10 +126,10 @@ func FuzzNormalizeTwice(f *testing.F) {
 func TestNormalizedPathDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() {
 		if p, _, _ := Normalize("/api/v1/things?id=1", DecodeAndMergeSlashes); p == "" {
-			t.Fatal("lost")
+			t.Fatal("Normalize() returned an empty path, want it unchanged")
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestStripParameters(t *testing.T) {
 		"/a;": "/a", "/a;/": "/a/",
 	} {
 		if got := StripParameters(path); got != want {
-			t.Errorf("%s: %q, want %q", path, got, want)
+			t.Errorf("StripParameters(%q) = %q, want %q", path, got, want)
 		}
 	}
 }

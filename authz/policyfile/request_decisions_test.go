@@ -99,7 +99,8 @@ func TestRequestSettersAffectPolicyDecision(t *testing.T) {
 		}
 		err := c.change(r)
 		if allowed := chain.Decide(r).Allowed; allowed != c.allowed || (err != nil) != c.fails {
-			t.Errorf("%s: allowed = %t, error = %v", name, allowed, err)
+			t.Errorf("%s: allowed = %t, error = %v, want allowed = %v and an error = %v",
+				name, allowed, err, c.allowed, c.fails)
 		}
 	}
 }
@@ -135,7 +136,8 @@ func TestDryRunPredictsEnforcement(t *testing.T) {
 				ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), method, "/", nil))
 			if strings.Contains(log.String(), "would be denied") != (now && !want) ||
 				(response.Code == http.StatusOK) != now {
-				t.Errorf("%q, %s: status %d, log %q", dry, method, response.Code, &log)
+				t.Errorf("%q, %s: status = %d, log = %q, want allowed = %v and a dry-run denial = %v",
+					dry, method, response.Code, &log, now, now && !want)
 			}
 		}
 	}

@@ -46,10 +46,10 @@ func TestFromHTTP(t *testing.T) {
 		Source: authz.Source{Namespace: "default", Name: "allow-get"},
 	}
 	if d != want || Result(d) != "allowed" {
-		t.Errorf("GET: %+v", d)
+		t.Errorf("Decide(GET) = GET: %+v, want %+v", d, want)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Method: "PUT"}); d.Allowed || Result(d) != "denied" {
-		t.Errorf("PUT: %+v", d)
+		t.Errorf("Decide(PUT) = PUT: %+v, want denied", d)
 	}
 }
 
@@ -69,10 +69,10 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	}
 	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id",
 		"istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
-		t.Errorf("shadow keys %+v", f.ShadowKeys)
+		t.Errorf("ShadowKeys = shadow keys %+v, want %+v", f.ShadowKeys, want)
 	}
 	if want := (Keys{"r_enforced_effective_policy_id", "r_enforced_engine_result"}); f.EnforcedKeys != want {
-		t.Errorf("enforced keys %+v", f.EnforcedKeys)
+		t.Errorf("EnforcedKeys = enforced keys %+v, want %+v", f.EnforcedKeys, want)
 	}
 	d := f.Shadow.Decide(&authz.Request{HTTP: true, Path: "/checked/x"})
 	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" ||
@@ -133,7 +133,7 @@ func TestFromNetwork(t *testing.T) {
 	}
 	d := f.Enforced.Decide(&authz.Request{})
 	if d.Allowed || d.Details != "rbac_access_denied_matched_policy[none]" {
-		t.Errorf("empty rules: %+v", d)
+		t.Errorf("Decide() with empty rules = empty rules: %+v, want denied by policy none", d)
 	}
 	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond ||
 		f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
@@ -141,7 +141,7 @@ func TestFromNetwork(t *testing.T) {
 	}
 	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
 		!f.Enforced.Decide(&authz.Request{}).Allowed {
-		t.Errorf("absent rules: %v", err)
+		t.Errorf("FromNetwork() without rules: error = absent rules: %v, want a filter that allows", err)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
-			t.Errorf("%v, want %s", err, name)
+			t.Errorf("compile error = %v, want %s", err, name)
 		}
 	}
 	if _, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
@@ -222,7 +222,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 func TestAbsentRulesAllowRequests(t *testing.T) {
 	set, err := Compile(nil)
 	if set != nil || err != nil || !set.Decide(&authz.Request{}).Allowed {
-		t.Errorf("nil rules: %v, %v", set, err)
+		t.Errorf("Compile(nil) = nil rules: %v, %v, want a nil set that allows", set, err)
 	}
 	for name, f := range map[string]func() (*Filter, error){
 		"http":    func() (*Filter, error) { return FromHTTP(&httpv3.RBAC{}) },
@@ -262,7 +262,7 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := []string{"one", "two"}; !slices.Equal(f.EnforcedPolicies, want) {
-		t.Errorf("%q, want %q", f.EnforcedPolicies, want)
+		t.Errorf("EnforcedPolicies = %q, want %q", f.EnforcedPolicies, want)
 	}
 }
 

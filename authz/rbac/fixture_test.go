@@ -115,7 +115,7 @@ func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
 		m = &networkv3.RBAC{}
 	}
 	if err := protojson.Unmarshal(json, m); err != nil {
-		t.Fatalf("%v in\n%s", err, b.body)
+		t.Fatalf("parse error: %v; input:\n%s", err, b.body)
 	}
 	if n, ok := m.(*networkv3.RBAC); ok && n.StatPrefix == "" { // stat_prefix is required
 		n.StatPrefix = "tcp."

@@ -55,7 +55,7 @@ func FuzzCompile(f *testing.F) {
 			return
 		}
 		if rules, ok := m.(*rbacv3.RBAC); ok && filter.Enforced.Len() != len(rules.GetPolicies()) {
-			t.Fatalf("%d policies of %d", filter.Enforced.Len(), len(rules.GetPolicies()))
+			t.Fatalf("compiled %d policies, want %d", filter.Enforced.Len(), len(rules.GetPolicies()))
 		}
 		r := &authz.Request{
 			HTTP: true, Method: method, Path: path, Authority: "h",
@@ -68,7 +68,7 @@ func FuzzCompile(f *testing.F) {
 				t.Fatalf("Decide() = %+v, want the decision of Explain(), %+v", d, x.Decision)
 			}
 			if d.Allowed != (d.Details == "") || strings.ContainsAny(d.Details, " \t\r\n\v\f") {
-				t.Fatalf("details %q of %+v", d.Details, d)
+				t.Fatalf("Details = %q in %+v, want it set only for a denial, without whitespace", d.Details, d)
 			}
 		}
 	})

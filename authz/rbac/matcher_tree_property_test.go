@@ -42,11 +42,11 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 		m := w.randomMatcher(3)
 		f, err := translateMatcherTree(m, httpLayer)
 		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: translateMatcherTree() failed: %v", seed, err)
 		}
 		set, err := f.compile()
 		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: compile() failed: %v", seed, err)
 		}
 		for range 20 {
 			u := w.randomAmbiguousRequest()

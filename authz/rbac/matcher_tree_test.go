@@ -51,12 +51,12 @@ func TestMatcherDepthLimit(t *testing.T) {
 			strings.Repeat(`}}`, n)
 	}
 	if f, err := compileMatcherTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
-		t.Errorf("100 deep: %v", err)
+		t.Errorf("compiling a tree of depth 100: error = 100 deep: %v, want a filter that allows", err)
 	}
 	if _, err := compileMatcherTreeFilter(t, nested(101)); err == nil ||
 		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
 			"than 100 levels deep") {
-		t.Errorf("101 deep: %v", err)
+		t.Errorf("compiling a tree of depth 101: error = 101 deep: %v, want one about the depth limit", err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 			".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
 		if _, err := compileMatcherTreeFilter(t, matcherTreeYAML(headerMatchInputYAML, kind)); err == nil ||
 			err.Error() != want {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("compile error = %v, want %s", err, want)
 		}
 	}
 }

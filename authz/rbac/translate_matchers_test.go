@@ -25,7 +25,7 @@ func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`),
 			httpLayer)
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", matcher, err, want)
+			t.Errorf("translating %s: error = %v, want %s", matcher, err, want)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 		`{"policies": {"p": {"permissions": [{"any": false}]}}}`: `policy "p": permissions[0].any: must be true`,
 	} {
 		if _, err := translateRules(parseJSON(t, &rbacv3.RBAC{}, rules), httpLayer); err == nil || err.Error() != want {
-			t.Errorf("%s: %v, want %s", rules, err, want)
+			t.Errorf("translateRules(%s) error = %v, want %s", rules, err, want)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		forEachMessage(config.ProtoReflect(), func(m protoreflect.Message) {
 			m.SetUnknown(unknownFieldBytes)
 			if _, err := compileRBACMessage(config); !isUnknownFieldError(err) {
-				t.Errorf("in %s: %v", m.Descriptor().FullName(), err)
+				t.Errorf("unknown field in %s: error = %v, want an unknown field error", m.Descriptor().FullName(), err)
 			}
 			m.SetUnknown(nil)
 
@@ -68,7 +68,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 			value := extension.Value
 			extension.Value = slices.Concat(value, unknownFieldBytes)
 			if _, err := compileRBACMessage(config); !isUnknownFieldError(err) {
-				t.Errorf("in %s: %v", extension.TypeUrl, err)
+				t.Errorf("unknown field in %s: error = %v, want an unknown field error", extension.TypeUrl, err)
 			}
 			extension.Value = slices.Concat(value, unknownFieldBytes[:1])
 			if _, err := compileRBACMessage(config); err == nil {

@@ -86,7 +86,7 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 		m.SetUnknown(nil)
 	})
 	if n < 30 {
-		t.Errorf("only %d messages", n)
+		t.Errorf("visited only %d messages messages, want at least 30", n)
 	}
 }
 

@@ -26,7 +26,8 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	}
 	if g.InputSizes != [3]int{100, 1000, 10000} || g.CostPerInputSize != [3]float64{40, 50.5, 5050} ||
 		g.GrowthRelativeToLinear() != 10 {
-		t.Errorf("%+v, factor %v", g, g.GrowthRelativeToLinear())
+		t.Errorf("parseGoBenchOutput() = %+v, factor %v, want costs 40, 50.5 and 5050 with factor 10",
+			g, g.GrowthRelativeToLinear())
 	}
 	r := &Report{
 		ScalabilityResults: []ScalabilityResult{g, {Description: "flat", InputSizes: g.InputSizes, CostPerInputSize: [3]float64{1, 1, 1}}},
@@ -41,7 +42,7 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
-		t.Errorf("no %q in:\n%s", want, b.String())
+		t.Errorf("output does not contain %q:\n%s", want, b.String())
 	}
 	if strings.Contains(b.String(), "%!") {
 		t.Errorf("the report contains a formatting error:\n%s", b.String())

@@ -23,14 +23,14 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 	}}
 	r.Summarize()
 	if len(r.Summary) != 2 || r.Summary[0].ProxyName != "envoy" {
-		t.Fatalf("summary %+v", r.Summary)
+		t.Fatalf("summary = summary %+v, want two rows with envoy first", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
 	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
-		t.Errorf("reference %+v", e)
+		t.Errorf("reference row = reference %+v, want no ratio, 100µs of CPU and 3 rounds", e)
 	}
 	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 10 || math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
-		t.Errorf("ratios %+v", w)
+		t.Errorf("row = ratios %+v, want ratios of 0.1 for CPU, 10 for rate and 0.4 for memory", w)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			r.Summarize()
 			got := r.CheckTargets(scenarios, c.slack)
 			if len(got) != len(c.want) {
-				t.Fatalf("%q, want %q", got, c.want)
+				t.Fatalf("CheckTargets() = %q, want %q", got, c.want)
 			}
 			for i, w := range c.want {
 				if !strings.Contains(got[i], w) {
@@ -141,7 +141,7 @@ func TestSampleIsSaturatedAtLowThroughputOrHighCPU(t *testing.T) {
 		"closed loop":        {Sample{RequestsPerSec: 1000, ProxyCPUPercent: 100}, false},
 	} {
 		if got := c.sample.IsProxyOverloaded(); got != c.want {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
+			t.Errorf("%s: IsProxyOverloaded() = %v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestWhichScenariosRunForOnlyOneRound(t *testing.T) {
 func TestSelectScenarios(t *testing.T) {
 	scenarios, err := SelectScenarios("4x99,policies-1000", "")
 	if err != nil || len(scenarios) != 2 || scenarios[1].Policy.PolicyCount != 1000 {
-		t.Errorf("%+v, error %v", scenarios, err)
+		t.Errorf("SelectScenarios() = %+v, error %v, want two, the second with 1000 policies", scenarios, err)
 	}
 	if _, err := SelectScenarios("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
 		t.Errorf("error %v; want one that lists the scenarios", err)
@@ -193,6 +193,6 @@ func TestComparedScenariosAreGrouped(t *testing.T) {
 	}
 	if want := "policies-1+policies-10000 policies-100 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got,
 		" ") != want {
-		t.Errorf("got %v, want %s", got, want)
+		t.Errorf("groups = %v, want %s", got, want)
 	}
 }

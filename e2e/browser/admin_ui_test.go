@@ -183,7 +183,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	waitForText(ctx, t, "#config-summary", "onfiguration")
 	waitForText(ctx, t, "#problems", `Denied: no ALLOW policy matched: closest rule is default/allow-get`)
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("scripts failed: %q", list)
+		t.Errorf("script errors = scripts failed: %q, want none", list)
 	}
 }
 
@@ -232,9 +232,9 @@ func TestServiceNamesAreEscaped(t *testing.T) {
 		http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
 	waitForText(ctx, t, "#requests", "/")
 	if images, err := chromedp.Run(ctx, chromedp.Evaluate[int](`document.images.length`)); err != nil || images != 0 {
-		t.Errorf("%d images, %v", images, err)
+		t.Errorf("the page has %d images, %v, want no injected image", images, err)
 	}
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("scripts failed: %q", list)
+		t.Errorf("script errors = scripts failed: %q, want none", list)
 	}
 }

@@ -80,7 +80,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		waitForText(ctx, t, "#problems", "the Service has no ready pods")
 		waitForText(ctx, t, "#services", "team0-api-00")
 		if n := evaluateScript[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
-			t.Errorf("%d causes", n)
+			t.Errorf("the page shows %d causes causes, want 2", n)
 		}
 		if top := evaluateScript[float64](ctx, t,
 			`document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 &&
@@ -100,7 +100,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		saveScreenshot(ctx, t, fmt.Sprintf("open-%d-%s.png", c.width, c.scheme))
 	}
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("scripts failed: %q", list)
+		t.Errorf("script errors = scripts failed: %q, want none", list)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	}
 	saveScreenshot(ctx, t, "waypoint.png")
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("scripts failed: %q", list)
+		t.Errorf("script errors = scripts failed: %q, want none", list)
 	}
 }
 
@@ -227,6 +227,6 @@ func TestUIShowsIncludedReplicaCount(t *testing.T) {
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#facts", "! 2 of 3 replicas")
 	if errs := scriptErrors(); len(errs) > 0 {
-		t.Errorf("script errors: %q", errs)
+		t.Errorf("script errors = script errors: %q, want none", errs)
 	}
 }

@@ -122,10 +122,11 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 					t.Errorf("node %s, want %s", b.Node.GetId(), want)
 				}
 				if b.Node.GetCluster() != account+"."+d.Namespace {
-					t.Errorf("cluster %s", b.Node.GetCluster())
+					t.Errorf("node cluster = cluster %s, want %v.%v", b.Node.GetCluster(), account, d.Namespace)
 				}
 				if c := b.Identity.CSR; c.Namespace != d.Namespace || c.ServiceAccount != account {
-					t.Errorf("identity %s/%s", c.Namespace, c.ServiceAccount)
+					t.Errorf("CSR identity = identity %s/%s, want %v/%v",
+						c.Namespace, c.ServiceAccount, d.Namespace, account)
 				}
 				for _, r := range b.UnsupportedSettings {
 					if r.ShouldLogAsWarning {

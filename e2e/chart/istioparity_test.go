@@ -91,7 +91,7 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	removeEnv := func(c *corev1.Container, name string) string {
 		i := slices.IndexFunc(c.Env, func(e corev1.EnvVar) bool { return e.Name == name })
 		if i < 0 {
-			t.Fatalf("no env %s", name)
+			t.Fatalf("the container has no variable no env %s", name)
 		}
 		value := c.Env[i].Value
 		c.Env = slices.Delete(c.Env, i, i+1)

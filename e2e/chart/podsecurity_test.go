@@ -17,7 +17,7 @@ import (
 func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 	files, err := filepath.Glob("testdata/people/*.yaml")
 	if err != nil || len(files) < 20 {
-		t.Fatalf("%d sets, %v", len(files), err)
+		t.Fatalf("found %d value files (error: %v), want at least 20", len(files), err)
 	}
 	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
 	if err != nil {

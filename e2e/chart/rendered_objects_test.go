@@ -161,7 +161,8 @@ func checkUniqueNames(t *testing.T, key string, pod corev1.PodSpec) {
 func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) {
 	t.Helper()
 	if g.Spec.GatewayClassName != "istio-waypoint" || len(g.Spec.Addresses) != 1 {
-		t.Fatalf("%s: class %s, addresses %v", g.Name, g.Spec.GatewayClassName, g.Spec.Addresses)
+		t.Fatalf("Gateway %s: class %s, addresses %v, want istio-waypoint and one address",
+			g.Name, g.Spec.GatewayClassName, g.Spec.Addresses)
 	}
 	a := g.Spec.Addresses[0]
 	want := fmt.Sprintf("%s.%s.svc.cluster.local", s.Name, s.Namespace)
@@ -173,10 +174,10 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 		ports[p.Name] = fmt.Sprintf("%d %s %s", p.Port, p.Protocol, *p.AppProtocol)
 	}
 	if len(ports) != 2 || ports["mesh"] != "15008 TCP hbone" || ports["status-port"] != "15021 TCP tcp" {
-		t.Errorf("%s: ports %v", s.Name, ports)
+		t.Errorf("Service %s: ports %v, want mesh on 15008 and status-port on 15021", s.Name, ports)
 	}
 	if l := g.Spec.Listeners; len(l) != 1 || l[0].Name != "mesh" || l[0].Port != 15008 || l[0].Protocol != "HBONE" {
-		t.Errorf("%s: listeners %v", g.Name, l)
+		t.Errorf("Gateway %s: listeners %v, want only mesh with HBONE on 15008", g.Name, l)
 	}
 	if s.Spec.Selector["gateway.networking.k8s.io/gateway-name"] != g.Name {
 		t.Errorf("%s: istiod looks for pods by the Gateway's name, the Service by %v", g.Name, s.Spec.Selector)
@@ -205,7 +206,8 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	e := m.Spec.PodMetricsEndpoints
 	if len(e) != 1 || e[0].Path != pod.Annotations["prometheus.io/path"] || e[0].Interval != "15s" ||
 		m.Labels["release"] != "prometheus" || m.Labels["helm.sh/chart"] == "" {
-		t.Errorf("the monitor %+v", m)
+		t.Errorf("PodMonitor = the monitor %+v, want one endpoint with the pod's path and 15s, and the release and "+
+			"chart labels", m)
 	}
 	if !slices.ContainsFunc(pod.Spec.Containers[0].Ports,
 		func(p corev1.ContainerPort) bool { return p.Name == e[0].Port }) {
@@ -228,7 +230,7 @@ waypoints:
 `)
 	a, b, c := o.Deployments["shop/a"], o.Deployments["other/b"], o.Deployments["other/c"]
 	if a == nil || b == nil || c == nil {
-		t.Fatalf("got %v", o.Deployments)
+		t.Fatalf("Deployments = got %v, want shop/a, other/b and other/c", o.Deployments)
 	}
 	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil ||
 		o.DisruptionBudgets["other/b"] != nil {
@@ -239,10 +241,10 @@ waypoints:
 	}
 	argsOf := func(d *appsv1.Deployment) string { return strings.Join(d.Spec.Template.Spec.Containers[0].Args, "|") }
 	if !strings.Contains(argsOf(a), "--proxyComponentLogLevel|x|") || !strings.HasSuffix(argsOf(a), "|--log_as_json") {
-		t.Error("a:", argsOf(a))
+		t.Errorf("arguments of a = %v, want component log level x and --log_as_json", argsOf(a))
 	}
 	if !strings.Contains(argsOf(b), "--proxyComponentLogLevel||") || strings.Contains(argsOf(b), "--log_as_json") {
-		t.Error("b:", argsOf(b))
+		t.Errorf("arguments of b = %v, want no component log level and no --log_as_json", argsOf(b))
 	}
 	if len(b.Spec.Template.Spec.Tolerations) != 0 || len(a.Spec.Template.Spec.Tolerations) != 1 {
 		t.Error("lists are replaced")
@@ -256,7 +258,7 @@ waypoints:
 	}
 	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" ||
 		r.Limits.Cpu().String() != "2" {
-		t.Error("c:", r)
+		t.Errorf("resources of c = %v, want a CPU request of 1500m and a limit of 2", r)
 	}
 }
 
@@ -271,7 +273,7 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 		`dashboards: {enabled: true, namespace: monitoring, labels: {team: mesh}, annotations: {grafana_folder: Istio}}`)
 	c := o.ConfigMaps["monitoring/demo-dashboard-waypoint"]
 	if c == nil {
-		t.Fatalf("got %v", o.ConfigMaps)
+		t.Fatalf("ConfigMaps = got %v, want the dashboard's", o.ConfigMaps)
 	}
 	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" ||
 		c.Annotations["grafana_folder"] != "Istio" {
@@ -295,7 +297,7 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	_, o := mustRender(t, `prometheusRule: {enabled: true, namespace: monitoring, labels: {release: prometheus}}`)
 	r := o.PrometheusRules["monitoring/demo-gowaypoint"]
 	if r == nil || r.Labels["release"] != "prometheus" {
-		t.Fatalf("got %v", o.PrometheusRules)
+		t.Fatalf("PrometheusRules = got %v, want one labeled release=prometheus", o.PrometheusRules)
 	}
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "alerts.yaml")
 	if err != nil {
@@ -327,7 +329,7 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Metadata.Version != "9.8.7" || got.Metadata.AppVersion != "9.8.7" || got.Validate() != nil {
-		t.Errorf("metadata %+v, %v", got.Metadata, got.Validate())
+		t.Errorf("chart metadata = metadata %+v, %v, want a valid chart of version 9.8.7", got.Metadata, got.Validate())
 	}
 	if len(got.Templates) != len(want.Templates) || len(got.Files) != len(want.Files) ||
 		!reflect.DeepEqual(got.Values, want.Values) || string(got.Schema) != string(want.Schema) {

@@ -149,7 +149,8 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, tc.values)
 			if err == nil {
-				t.Fatalf("accepted:\n%s", strings.Join(r.Manifests, "\n"))
+				t.Fatalf("rendering succeeded, want an error; manifests:\naccepted:\n%s",
+					strings.Join(r.Manifests, "\n"))
 			}
 			if !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("rendering error = %v, want it to contain %q", err, tc.want)
@@ -175,7 +176,7 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 			t.Fatalf("%q is not there", change[0])
 		}
 		if _, err := Decode(strings.Split(changed, "\n---\n")); err == nil {
-			t.Errorf("%q is accepted", change[1])
+			t.Errorf("Decode() with %q is accepted succeeded, want an error", change[1])
 		}
 	}
 }

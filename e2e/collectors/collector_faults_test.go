@@ -99,7 +99,7 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 					testutil.NoError(t, err)
 					testutil.NoError(t, resp.Body.Close())
 					if resp.StatusCode != http.StatusOK {
-						t.Fatalf("%s: status %d", kind, resp.StatusCode)
+						t.Fatalf("%s: status = %d, want 200", kind, resp.StatusCode)
 					}
 				}
 			})

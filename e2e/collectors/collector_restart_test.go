@@ -145,7 +145,7 @@ func sendRequestsUntilDone(ctx context.Context, t *testing.T, m *fake.Mesh, vers
 		}
 		_, err = io.Copy(io.Discard, resp.Body)
 		if err != nil || resp.StatusCode != http.StatusOK {
-			t.Errorf("status %d, %v", resp.StatusCode, err)
+			t.Errorf("response: status %d, %v, want a complete 200", resp.StatusCode, err)
 		}
 		_ = resp.Body.Close() // the body has been read
 		time.Sleep(20 * time.Millisecond)

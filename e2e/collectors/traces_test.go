@@ -165,7 +165,7 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 	}
 	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if e.Class == xdsfields.FailClosed {
-			t.Errorf("%s is refused: %s", e.Path, e.Reason)
+			t.Errorf("%s unexpectedly fails closed: %s", e.Path, e.Reason)
 		}
 	}
 }
@@ -198,7 +198,7 @@ func checkTrace(
 	}
 	outside, waypoint, inside := by["client Client"], by["waypoint.default Server"], by["backend Server"]
 	if outside.Span == (ptrace.Span{}) || waypoint.Span == (ptrace.Span{}) || inside.Span == (ptrace.Span{}) {
-		t.Fatalf("spans of %v", by)
+		t.Fatalf("spans = spans of %v, want one each from the client, the waypoint and the backend", by)
 	}
 	if waypoint.ParentSpanID() != outside.SpanID() || inside.ParentSpanID() != waypoint.SpanID() {
 		t.Errorf("the trace does not join: client %s, waypoint %s of %s, backend of %s", outside.SpanID(),
@@ -219,7 +219,7 @@ func checkTrace(
 		t.Errorf("the span is %q, want %q", waypoint.Name(), want)
 	}
 	if failed := waypoint.Status().Code() == ptrace.StatusCodeError; failed != (status >= 500) {
-		t.Errorf("%s: status %v", path, waypoint.Status().Code())
+		t.Errorf("%s: span status = %v, want an error = %v", path, waypoint.Status().Code(), status >= 500)
 	}
 	if waypoint.StartTimestamp() < outside.StartTimestamp() || waypoint.EndTimestamp() <= waypoint.StartTimestamp() {
 		t.Errorf("from %v to %v, but the client began at %v", waypoint.StartTimestamp(), waypoint.EndTimestamp(),

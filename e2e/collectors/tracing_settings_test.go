@@ -111,7 +111,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 		_, id := sendRequest(s.name, s.as...)
 		span := c.waitForTrace(t, id, 1)[0]
 		if span.ParentSpanID().String() != caller || span.Name() != s.name+".default.svc.cluster.local:80/*" {
-			t.Errorf("%s: span %q of %s", s.name, span.Name(), span.ParentSpanID())
+			t.Errorf("%s: span %q has parent %s, want the Service's name and parent %v",
+				s.name, span.Name(), span.ParentSpanID(), caller)
 		}
 		if got := span.attribute("own"); (got == "tag") != (s.name == "default") {
 			t.Errorf("%s: the tag of one service is %q", s.name, got)

@@ -74,7 +74,7 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 		testutil.NoError(t, resp.Body.Close())
 		end()
 		if resp.StatusCode != status {
-			t.Fatalf("%s: status %d", path, resp.StatusCode)
+			t.Fatalf("GET %s = %d, want %v", path, resp.StatusCode, status)
 		}
 		by := map[string]zipkinAPISpan{}
 		fake.Eventually(t, "Zipkin shows the trace of "+path, func() error {
@@ -101,7 +101,7 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 		}
 		if got := waypoint.Tags["http.status_code"]; got != fmt.Sprint(status) ||
 			(waypoint.Tags["error"] != "") != (status >= 500) {
-			t.Errorf("%s: tags %v", path, waypoint.Tags)
+			t.Errorf("%s: tags = %v, want status %v, and an error only from 500 up", path, waypoint.Tags, status)
 		}
 	}
 

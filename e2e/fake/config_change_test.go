@@ -204,7 +204,7 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 	expect := func(path string, want int) {
 		t.Helper()
 		if status, err := c.get(path); status != want {
-			t.Errorf("%s: %d, %v, want %d", path, status, err, want)
+			t.Errorf("GET %s = %d, %v, want %d", path, status, err, want)
 		}
 	}
 	expect("/a", 200)
@@ -229,6 +229,6 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 		expect([]string{"/a", "/b"}[round], 403)
 	}
 	if n := c.tunnelCount.Load(); n != 1 {
-		t.Errorf("%d tunnels", n)
+		t.Errorf("the client opened %d tunnels tunnels, want 1", n)
 	}
 }

@@ -56,7 +56,8 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 				}, &q)
 				testutil.NoError(t, err)
 				if len(result.ProxyResultsForEachPath) != 1 {
-					t.Fatalf("%d ways: %v", len(result.ProxyResultsForEachPath), result.DescribeOutcomes())
+					t.Fatalf("Evaluate() found %d paths, want 1: %v",
+						len(result.ProxyResultsForEachPath), result.DescribeOutcomes())
 				}
 				status, reached := 200, true // reached is ztunnel's decision
 				for k := range result.ProxyResultsForEachPath[0] {

@@ -265,7 +265,7 @@ func TestConcurrentWebSocketsShareConnection(t *testing.T) {
 				}
 				_, got, err := c.ReadMessage()
 				if err != nil || string(got) != want {
-					t.Errorf("%q, %v, want %q", got, err, want)
+					t.Errorf("ReadMessage() = %q, %v, want %q", got, err, want)
 					return
 				}
 			}

@@ -102,7 +102,7 @@ spec:
 	}
 	kept, ok := m.Waypoint.XDSClient().Get(xdsclient.TypeExtensionConfig, plugin)
 	if !ok || strings.Contains(string(kept.Bytes()), registryPassword) {
-		t.Errorf("kept: %t, %q", ok, kept.Bytes())
+		t.Errorf("stored plugin = %q (found: %t), want it without the registry password", kept.Bytes(), ok)
 	}
 
 	// Confirm that istiod does send the secret in response to the waypoint's
@@ -119,6 +119,6 @@ spec:
 	testutil.NoError(t, err)
 	if len(sent.GetResources()) != 1 ||
 		!strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {
-		t.Errorf("istiod sends %v", sent)
+		t.Errorf("istiod sent istiod sends %v, want one plugin with the registry password", sent)
 	}
 }

@@ -31,7 +31,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		spec := randomPolicySpec(random)
 		p := istio.Policy{Namespace: "shop", Name: fmt.Sprintf("p%d", i), Spec: &securityv1beta1.AuthorizationPolicy{}}
 		if err := yaml.Unmarshal([]byte(spec), p.Spec); err != nil {
-			t.Fatalf("%v in\n%s", err, spec)
+			t.Fatalf("parse error: %v; input:\n%s", err, spec)
 		}
 		if p.Validate(istio.Newest) != nil { // an API server would reject it
 			continue

@@ -254,7 +254,7 @@ func compareFilterChains(
 				strings.Join(q.policyNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
-			t.Errorf("istiod dies: %s: %s", panicMsg, q.describeCase(c))
+			t.Errorf("istiod panicked: istiod dies: %s: %s", panicMsg, q.describeCase(c))
 			continue
 		}
 		ours, err := q.generateFiltersWithoutIstiod(c, release.Version)
@@ -280,7 +280,8 @@ func compareFilterChains(
 				continue
 			}
 			if found++; found <= 10 {
-				t.Errorf("istiod %s, %s chain, %s\n%s", release.Name, chain.name, q.describeCase(c), diff)
+				t.Errorf("filters differ from istiod %s, %s chain, %s\n%s",
+					release.Name, chain.name, q.describeCase(c), diff)
 			}
 		}
 	}

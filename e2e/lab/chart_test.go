@@ -25,7 +25,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	all := map[string]string{"defaults": "", "every value": string(every)}
 	examples, err := fs.Glob(charts.WaypointChartFS(), "examples/*.yaml")
 	if err != nil || len(examples) == 0 {
-		t.Fatal("no examples", err)
+		t.Fatalf("found no example values, want at least one (Glob error: %v)", err)
 	}
 	for _, name := range examples {
 		values, err := fs.ReadFile(charts.WaypointChartFS(), name)

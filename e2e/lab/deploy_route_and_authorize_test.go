@@ -61,7 +61,7 @@ func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 		defer pool.Close()
 		a := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
 		if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
-			t.Errorf("pod %s: %s", pod.Name, a)
+			t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, a)
 		}
 		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
 			!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
@@ -78,7 +78,7 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	version := pod.Labels["version"]
 	out, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
 	if err != nil || strings.TrimSpace(out) != version {
-		t.Errorf("exec: %q, %v", out, err)
+		t.Errorf("Exec() = exec: %q, %v, want %q", out, err, version)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
 		!strings.Contains(err.Error(), "exit code 1") {
@@ -89,7 +89,7 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	}
 	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
-		t.Errorf("logs: %q, %v", logs, err)
+		t.Errorf("GetLogs() = logs: %q, %v, want a line about version %v", logs, err, version)
 	}
 	if s.release != "" {
 		return // istioctl is of another version
@@ -98,12 +98,12 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	// mirror pod.
 	out, err = s.Istioctl(ctx, "proxy-status")
 	if err != nil {
-		t.Errorf("proxy-status: %v", err)
+		t.Errorf("istioctl proxy-status failed: proxy-status: %v", err)
 	}
 	t.Log(out)
 	out, err = s.Istioctl(ctx, "version")
 	if err != nil || !strings.Contains(out, "control plane version: 1.") {
-		t.Errorf("version: %q, %v", out, err)
+		t.Errorf("istioctl version = version: %q, %v, want the control plane's version", out, err)
 	}
 }
 
@@ -153,7 +153,7 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	for i := 0; i < 200 && len(versions) < 2; i++ {
 		a := mustSendHello(t, client, http.MethodGet)
 		if a.status != http.StatusOK {
-			t.Fatalf("GET: %s", a)
+			t.Fatalf("GET response = GET: %s, want 200", a)
 		}
 		versions[a.backendVersion]++
 	}
@@ -181,7 +181,7 @@ func (s *meshTest) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
 		for range 3 { // repeat to rule out chance
 			a := mustSendHello(t, s.waypointClient.HTTPClient(pod.Status.PodIP+":5000", false), http.MethodGet)
 			if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
-				t.Errorf("pod %s: %s", pod.Name, a)
+				t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, a)
 			}
 		}
 	}
@@ -262,12 +262,12 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		switch {
 		case method == http.MethodGet:
 			if a.status != http.StatusOK {
-				t.Errorf("GET: %s", a)
+				t.Errorf("GET response = GET: %s, want 200", a)
 			}
 		case a.status != http.StatusForbidden:
-			t.Errorf("%s: %s, want 403", method, a)
+			t.Errorf("%s response = %s, want 403", method, a)
 		case method != http.MethodHead && a.body != "RBAC: access denied":
-			t.Errorf("%s: body %q", method, a.body)
+			t.Errorf(`%s body = %q, want "RBAC: access denied"`, method, a.body)
 		}
 	}
 	s.waitForBackendVersions(t, "v1", "v2")

@@ -213,7 +213,7 @@ func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztu
 	}
 	t.Cleanup(o.Close)
 	if a := mustSendHello(t, o.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-		t.Fatalf("GET: %s", a)
+		t.Fatalf("GET response = GET: %s, want 200", a)
 	}
 	return o
 }
@@ -240,7 +240,7 @@ spec:
 	for time.Since(began) < 2*ttl {
 		observer.StopReusingConns() // force a new handshake
 		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-			t.Fatalf("GET: %s", a)
+			t.Fatalf("GET response = GET: %s, want 200", a)
 		}
 		leaf := observer.PeerCertificate()
 		// istiod backdates to allow for clock skew.

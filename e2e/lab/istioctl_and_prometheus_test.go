@@ -121,7 +121,7 @@ func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
-		t.Errorf("authz check: %v\n%s", err, out)
+		t.Errorf("istioctl authz check = %v, want the ALLOW policy get-only in:\n%s", err, out)
 	}
 	s.deleteManifests(ctx, t, getOnlyPolicy)
 	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
@@ -142,7 +142,7 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 		Refusals, Notes, Settings []map[string]any
 	}
 	if err := json.Unmarshal([]byte(out), &census); err != nil {
-		t.Fatalf("%v in %q", err, out)
+		t.Fatalf("parse error: %v; input:\n%q", err, out)
 	}
 	if census.Counts["honoured"] < 100 {
 		t.Errorf("only %v fields: is there a configuration?", census.Counts)
@@ -150,13 +150,13 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 	for _, f := range census.Fields {
 		switch {
 		case f.Class != "inert":
-			t.Errorf("%s: %s = %s is %s: %s", f.Resource, f.Path, f.Example, f.Class, f.Why)
+			t.Errorf("%s: %s = %s has class %s, want inert: %s", f.Resource, f.Path, f.Example, f.Class, f.Why)
 		case f.Why == "":
 			t.Errorf("field %s is inert, and nobody says why is inert without a stated reason", f.Path)
 		}
 	}
 	for _, r := range census.Refusals {
-		t.Errorf("refused: %v", r)
+		t.Errorf("unexpected fail-closed resource: refused: %v", r)
 	}
 	t.Logf("fields by class: %v, notes: %v, settings: %v", census.Counts, census.Notes, census.Settings)
 }
@@ -321,7 +321,7 @@ func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testin
 		out, err := s.RunShellCommand(ctx,
 			"waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
 		if err != nil {
-			t.Errorf("waypoint %s: %v\n%s", line, err, out)
+			t.Errorf("waypoint %s failed: %v\n%s", line, err, out)
 		}
 		return out
 	}

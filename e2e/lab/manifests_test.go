@@ -21,7 +21,7 @@ kind: Service
 metadata: {name: b, namespace: a}
 `))
 	if err != nil || len(objects) != 2 || objects[0].GetName() != "a" || objects[1].GetNamespace() != "a" {
-		t.Errorf("parsed %v, %v", objects, err)
+		t.Errorf("parseManifests() = parsed %v, %v, want namespace a and an object in it", objects, err)
 	}
 	if _, err := parseManifests([]byte("kind: [")); err == nil {
 		t.Error("broken YAML was parsed")
@@ -36,7 +36,7 @@ func TestPollUntilSuccess(t *testing.T) {
 		}
 		return nil
 	}); err != nil || calls != 3 {
-		t.Errorf("%d calls, %v", calls, err)
+		t.Errorf("pollUntilSuccess() = %v after %d calls, want nil after 3", err, calls)
 	}
 	last := errors.New("never")
 	if err := pollUntilSuccess(context.Background(), 0, func() error { return last }); !errors.Is(err, last) {

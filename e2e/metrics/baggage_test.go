@@ -47,7 +47,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if e.Class.String() != "inert" && e.Class.String() != "honoured" &&
 			(strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
-			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Reason)
+			t.Errorf("%s has class %v, want it supported: %s", e.Path, e.Class, e.Reason)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestChartDashboardQueriesReturnData(t *testing.T) {
 		for _, target := range panel.Targets {
 			expr := variables.ReplaceAllStringFunc(target.Expr, func(name string) string {
 				if known[name] == "" {
-					t.Errorf("%s: no variable %s", panel.Title, name)
+					t.Errorf("panel %s uses the unknown variable %s", panel.Title, name)
 				}
 				return known[name]
 			})
@@ -92,7 +92,7 @@ func TestChartDashboardQueriesReturnData(t *testing.T) {
 			}
 			got := p.queryLabelSets(expr)
 			if len(got) == 0 && !optional {
-				t.Errorf("%s: no data: %s", panel.Title, expr)
+				t.Errorf("panel %s: query returned no data: %s", panel.Title, expr)
 			}
 			for _, l := range legend.FindAllStringSubmatch(target.LegendFormat, -1) {
 				if !optional && !slices.ContainsFunc(got, func(s map[string]string) bool { return s[l[1]] != "" }) {
@@ -130,7 +130,7 @@ func checkMetricSelectorLabels(t *testing.T, p *promServer, panel string, v *par
 	t.Helper()
 	got := p.queryLabelSets(v.Name)
 	if len(got) == 0 {
-		t.Errorf("%s: no metric %s", panel, v.Name)
+		t.Errorf("panel %s uses the missing metric %s", panel, v.Name)
 		return
 	}
 	for _, m := range v.LabelMatchers {

@@ -51,7 +51,7 @@ func TestCustomMetricDefinitionIsExported(t *testing.T) {
 	})
 	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if strings.HasPrefix(e.Path, "stats.") { // the stats filter's protobuf messages
-			t.Errorf("census: %s: %s", e.Path, e.Reason)
+			t.Errorf("%s is unexpectedly reported as unsupported: %s", e.Path, e.Reason)
 		}
 	}
 }

@@ -211,7 +211,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 				case reason != "":
 					others[reason]++
 				case got == 0:
-					t.Errorf("%s: no data: %s", q.panelTitle, expr)
+					t.Errorf("panel %s: query returned no data: %s", q.panelTitle, expr)
 				default:
 					withData++
 				}
@@ -241,7 +241,7 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 		text := fmt.Sprintf(format, args...)
 		got := p.queryLabelSets(text)
 		if len(got) == 0 {
-			t.Errorf("no data: %s", text)
+			t.Errorf("query returned no data: no data: %s", text)
 		}
 		missing := map[string]bool{}
 		for label := range strings.SplitSeq(by, ",") {

@@ -74,7 +74,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 		names = append(names, want.name)
 		f := families[want.name]
 		if f == nil {
-			t.Errorf("%s is missing", want.name)
+			t.Errorf("the scrape lacks the metric %s is missing", want.name)
 			continue
 		}
 		if got := strings.ToLower(f.GetType().String()); got != want.kind {
@@ -101,7 +101,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 	}
 	for _, name := range nonStandardMetricsInUse {
 		if families[name] == nil {
-			t.Errorf("%s is missing", name)
+			t.Errorf("the scrape lacks the metric %s is missing", name)
 		}
 	}
 }
@@ -128,14 +128,14 @@ func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	for _, l := range m.GetLabel() {
 		value[l.GetName()] = l.GetValue()
 		if set := allowedValues[l.GetName()]; set != nil && !slices.Contains(set, l.GetValue()) {
-			t.Errorf("%s: %s is %q", metric, l.GetName(), l.GetValue())
+			t.Errorf("%s: label %s = %q, want one of %q", metric, l.GetName(), l.GetValue(), set)
 		}
 	}
 	for name, v := range value {
 		grpc := name == "grpc_response_status"
 		if v == "" && (!grpc || value["request_protocol"] == "grpc") ||
 			grpc && v != "" && value["request_protocol"] != "grpc" {
-			t.Errorf("%s: %s is %q in %v", metric, name, v, m)
+			t.Errorf("%s: label %s = %q in %v, want it set exactly when it applies", metric, name, v, m)
 		}
 	}
 }

@@ -127,7 +127,7 @@ func TestPrometheusRecognizesCounterTypes(t *testing.T) {
 			known, ok = target.GetMetadata(strings.TrimSuffix(name, "_total"))
 		}
 		if !ok || known.Type != model.MetricTypeCounter {
-			t.Errorf("%s is %q", name, known.Type)
+			t.Errorf("type of %s = %q, want counter", name, known.Type)
 		}
 		if !strings.HasSuffix(name, "_total") {
 			checked++

@@ -83,7 +83,7 @@ func TestScrapeMatchesGoldenFile(t *testing.T) {
 		proxy := parseMetrics(t, httpGet(t, "http://"+a.PrometheusAddr().String()+"/stats/prometheus"))
 		for name := range families {
 			if _, present := proxy[name]; present == strings.HasPrefix(name, "istio_agent_") {
-				t.Errorf("%s there: %v", name, present)
+				t.Errorf("%s on the proxy port = %v, want %v", name, present, !present)
 			}
 		}
 	})

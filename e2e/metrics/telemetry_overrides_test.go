@@ -126,7 +126,7 @@ func findSeries(
 func checkLabels(t *testing.T, description string, labels, want map[string]string, absent ...string) {
 	t.Helper()
 	if labels == nil {
-		t.Errorf("%s: not there", description)
+		t.Errorf("%s: not there: found no series, want one", description)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
@@ -136,7 +136,7 @@ func checkLabels(t *testing.T, description string, labels, want map[string]strin
 	}
 	for _, name := range absent {
 		if v, present := labels[name]; present {
-			t.Errorf("%s: %s is there: %q", description, name, v)
+			t.Errorf("%s: label %s = %q, want it absent", description, name, v)
 		}
 	}
 }
@@ -195,7 +195,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	t.Run("TCP", func(t *testing.T) { testTCPOverrides(t, m) })
 	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
 		if strings.Contains(e.Path, "stats.PluginConfig") {
-			t.Errorf("census: %s: %s", e.Path, e.Reason)
+			t.Errorf("%s is unexpectedly reported as unsupported: %s", e.Path, e.Reason)
 		}
 	}
 
@@ -248,6 +248,6 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil ||
 		s.GetCounter().GetValue() != 0 {
-		t.Errorf("closed: %v", s)
+		t.Errorf("closed connections series = closed: %v, want 0", s)
 	}
 }

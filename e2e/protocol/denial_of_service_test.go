@@ -306,7 +306,7 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) 
 		testutil.NoError(t, err)
 		switch frame := frame.(type) {
 		case *http2.GoAwayFrame:
-			t.Fatalf("GOAWAY %v %q", frame.ErrCode, frame.DebugData())
+			t.Fatalf("got GOAWAY GOAWAY %v %q, want a PING acknowledgment", frame.ErrCode, frame.DebugData())
 		case *http2.PingFrame:
 			if frame.IsAck() {
 				return
@@ -409,7 +409,7 @@ func TestHugeHeaderLists(t *testing.T) {
 				decoder := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
 					if h.Name == ":status" {
 						if received++; h.Value != "431" {
-							t.Errorf("status %s", h.Value)
+							t.Errorf("status = status %s, want 431", h.Value)
 						}
 					}
 				})

@@ -54,7 +54,7 @@ func TestDrainLosesNoRequests(t *testing.T) {
 				sent.Add(1)
 				if err := sendPost(client); err != nil {
 					lost.Add(1)
-					t.Errorf("withdrawn %t: %v", withdrawn.Load(), err)
+					t.Errorf("POST failed (endpoint withdrawn = %t): %v", withdrawn.Load(), err)
 				}
 				time.Sleep(10 * time.Millisecond)
 			}

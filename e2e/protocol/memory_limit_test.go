@@ -97,7 +97,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	}
 	for i, c := range idle {
 		if err := roundTripSmallRequest(c); err != nil {
-			t.Errorf("idle tunnel %d: %v", i, err)
+			t.Errorf("request on idle tunnel %d failed: %v", i, err)
 			break
 		}
 	}
@@ -331,7 +331,7 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 	return func() (int64, time.Duration) {
 		close(ended)
 		if err := g.Wait(); err != nil {
-			t.Errorf("a bystander: %v", err)
+			t.Errorf("a well-behaved client failed: a bystander: %v", err)
 		}
 		return requests.Load(), time.Duration(worst.Load())
 	}

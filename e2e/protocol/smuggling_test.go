@@ -72,7 +72,7 @@ func (x *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) 
 		cases = append(cases, c)
 	}
 	if len(cases) < x.minCaseCount {
-		t.Fatalf("%s: only %d cases", x.path, len(cases))
+		t.Fatalf("%s has %d cases, want at least %v", x.path, len(cases), x.minCaseCount)
 	}
 	return parts[0], cases
 }

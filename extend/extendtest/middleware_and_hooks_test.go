@@ -130,10 +130,10 @@ func TestCommonMiddlewareWorksInWaypoint(t *testing.T) {
 				r := httptest.NewRequest(http.MethodPost, "http://shop.test/a?b", strings.NewReader("hello"))
 				h.ServeHTTP(w, r)
 				if w.Code != c.status || !strings.Contains(w.Body.String(), c.body) {
-					t.Errorf("%d %q, want %d %q", w.Code, w.Body, c.status, c.body)
+					t.Errorf("response = %d %q, want %d %q", w.Code, w.Body, c.status, c.body)
 				}
 				if n, v, _ := strings.Cut(c.header, ": "); w.Header().Get(n) != v {
-					t.Errorf("%s is %q", n, w.Header().Get(n))
+					t.Errorf("header %s = %q, want %q", n, w.Header().Get(n), v)
 				}
 			}
 		})
@@ -222,7 +222,7 @@ func TestHooksModifyRequestAndResponse(t *testing.T) {
 		r.Header.Set("X-Tenant", tenantName)
 		h.ServeHTTP(w, r)
 		if got := fmt.Sprintf("%d %s %q", w.Code, w.Header().Get("X-Was"), w.Body); got != want {
-			t.Errorf("%q: %s, want %s", tenantName, got, want)
+			t.Errorf("tenant %q: response = %s, want %s", tenantName, got, want)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 			h := extendtest.Handler(t, c.e, "", c.endpoint)
 			for range 3 { // a failure must not affect later requests
 				if status, body := sendGet(h); status != c.status || !strings.Contains(body, c.body) {
-					t.Errorf("%d %.40q, want %d %q", status, body, c.status, c.body)
+					t.Errorf("response = %d %.40q, want %d %q", status, body, c.status, c.body)
 				}
 			}
 		})
@@ -164,7 +164,7 @@ func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 				h.ServeHTTP(w, r)
 				if body := w.Body.String(); w.Code == http.StatusOK && body != whole ||
 					w.Code != http.StatusOK && w.Code < http.StatusBadGateway {
-					t.Errorf("%d with %d bytes", w.Code, len(body))
+					t.Errorf("got status %d with %d bytes, want a complete 200 or a gateway error", w.Code, len(body))
 				}
 			}
 		})

@@ -18,11 +18,11 @@ import (
 func TestConsoleExamples(t *testing.T) {
 	fixtures, err := filepath.Glob("testdata/authz/*.txt")
 	if err != nil || len(fixtures) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	pages, err := filepath.Glob("../../docs/*/*polic*.md")
 	if err != nil || len(pages) == 0 {
-		t.Fatal("no pages", err)
+		t.Fatalf("found no pages, want at least one (Glob error: %v)", err)
 	}
 	// Skip the Go guide, which authz/internal/outside runs, and the guide that
 	// needs a cluster, which e2e/lab runs.

@@ -157,6 +157,6 @@ func checkHTTPStatus(t *testing.T, method, url, want string) {
 	}
 	_ = response.Body.Close()
 	if !strings.HasPrefix(response.Status, want) {
-		t.Errorf("%s %s: %s, want %s", method, url, response.Status, want)
+		t.Errorf("%s %s = %s, want %s", method, url, response.Status, want)
 	}
 }

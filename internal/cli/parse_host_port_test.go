@@ -17,7 +17,7 @@ func TestParseAddresses(t *testing.T) {
 		"": "", "a:b": "", "a:70000": "", "a b": "", "http://": "", "user@host:1": "", "a/b:1": "",
 	} {
 		if got, err := parseHostPort(text, 9); got != want || (err == nil) != (want != "") {
-			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+			t.Errorf("parseHostPort(%q) = %q, %v; want %q", text, got, err, want)
 		}
 	}
 	for text, want := range map[string]string{
@@ -26,7 +26,7 @@ func TestParseAddresses(t *testing.T) {
 		"http://localhost:8001/api/v1/pods/waypoint:15000/proxy/": "http://localhost:8001/api/v1/pods/waypoint:15000/proxy", "https://admin.example": "https://admin.example",
 	} {
 		if got, err := parseBaseURL(text, 15000); got != want || err != nil {
-			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+			t.Errorf("parseBaseURL(%q) = %q, %v; want %q", text, got, err, want)
 		}
 	}
 	for text, want := range map[string]string{
@@ -78,12 +78,12 @@ func TestVersionFlag(t *testing.T) {
 		root.SetArgs([]string{arg})
 		root.SetOut(&out)
 		if code := execute(context.Background(), root); code != 0 {
-			t.Errorf("%s: exit code %d", arg, code)
+			t.Errorf("exit code of %s = %d, want 0", arg, code)
 		}
 		return out.String()
 	}
 	if flag, command := outputOf("--version"),
 		outputOf("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
-		t.Errorf("%q and %q", flag, command)
+		t.Errorf("--version printed %q and version printed %q, want the same version line", flag, command)
 	}
 }

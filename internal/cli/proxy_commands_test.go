@@ -47,7 +47,7 @@ func TestRequestCommand(t *testing.T) {
 	cmd := newRootCommand()
 	cmd.SetArgs([]string{"request", "GET", "/", "--debug-port", "22"})
 	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "invalid --debug-port 22") {
-		t.Errorf("port 22: %v", err)
+		t.Errorf(`Execute() = port 22: %v, want "invalid --debug-port 22"`, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestWaitUntilReady(t *testing.T) {
 	defer never.Close()
 	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil ||
 		!strings.Contains(err.Error(), "503") {
-		t.Errorf("never ready: %v", err)
+		t.Errorf("waitUntilReady() = never ready: %v, want an error with status 503", err)
 	}
 }
 
@@ -117,7 +117,7 @@ func TestModuleRevision(t *testing.T) {
 		"v0.2.0": "v0.2.0", "v0.3.0-rc.1": "v0.3.0-rc.1", "(devel)": unknownRevision, "": unknownRevision,
 	} {
 		if got := moduleRevision(version); got != want {
-			t.Errorf("%q: %s, want %s", version, got, want)
+			t.Errorf("moduleRevision(%q) = %s, want %s", version, got, want)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func TestIgnoredSettingsAreReported(t *testing.T) {
 	}
 	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
 	if got := ignoredSettings(b); len(got) != 2 {
-		t.Errorf("two settings: %v", got)
+		t.Errorf("ignoredSettings() = two settings: %v, want two", got)
 	}
 }
 

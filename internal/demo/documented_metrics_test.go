@@ -21,7 +21,7 @@ func readAllDocs(t *testing.T) string {
 	var all strings.Builder
 	pages, err := filepath.Glob(repoRoot + "docs/*/*.md")
 	if err != nil || len(pages) == 0 {
-		t.Fatal("no pages", err)
+		t.Fatalf("found no pages, want at least one (Glob error: %v)", err)
 	}
 	for _, p := range pages {
 		b, err := os.ReadFile(p)

@@ -50,7 +50,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	}
 	if warnings := strings.Join(s.mesh.Load().Warnings,
 		"\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
-		t.Errorf("warnings = %q", warnings)
+		t.Errorf("warnings = warnings = %q, want one about allowing the waypoint's principal", warnings)
 	}
 }
 
@@ -160,7 +160,7 @@ spec:
   lua: {inlineCode: 'function envoy_on_request(h) h:respond({[":status"] = "418"}, "tea") end'}
 `})
 	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 418 {
-		t.Errorf("%d %s, want 418", status, body)
+		t.Errorf("response = %d %s, want 418", status, body)
 	}
 }
 

@@ -120,7 +120,7 @@ spec:
 			header["x-demo-claims"] = claims
 		}
 		if got, body := sendRequest(t, s, "GET", "/hello", header); got != want {
-			t.Errorf("%s: %d %s, want %d", claims, got, body, want)
+			t.Errorf("claims %s: response = %d %s, want %d", claims, got, body, want)
 		}
 	}
 }
@@ -172,7 +172,8 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	}
 	files, notes, err := readManifests(Options{ManifestPaths: []string{dir}})
 	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "is defined more than once") {
-		t.Errorf("%v, %d files, %q", err, len(files), notes)
+		t.Errorf("readManifests() = %d files, notes %q, %v, want 2 files and a note about the conflict",
+			len(files), notes, err)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 	var out bytes.Buffer
 	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", requests: wrong}})
 	if !errors.Is(err, ErrUnexpectedResponse) {
-		t.Errorf("error %v", err)
+		t.Errorf("runScenario() = error %v, want ErrUnexpectedResponse", err)
 	}
 	for _, want := range []string{
 		"UNEXPECTED: got status 200, expected 403", "UNEXPECTED: got status 403, expected 200",
@@ -48,7 +48,7 @@ func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 		`expected "rbac_access_denied_matched_policy[another]"`, "0 of 4 as expected",
 	} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("not printed: %s", want)
+			t.Errorf("the output does not contain %q", want)
 		}
 	}
 	if t.Failed() {
@@ -106,7 +106,7 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 			defer s.Close()
 			for _, port := range []uint16{9000, 7000} {
 				if got, err := s.sendTCPLine(ctx, t, "good", port); err != nil || got != "hello me\n" {
-					t.Errorf("port %d, good: %q, %v", port, got, err)
+					t.Errorf(`port %d: the allowed client received %q, %v, want "hello me"`, port, got, err)
 				}
 				if got, err := s.sendTCPLine(ctx, t, "bad", port); err == nil {
 					t.Errorf("port %d: the denied client received %q, want an error", port, got)

@@ -142,7 +142,8 @@ spec:
 				}
 			}
 			if requests == 0 || t.Failed() {
-				t.Errorf("%d requests in:\n%s", requests, out.String())
+				t.Errorf("the banner has %d example requests, want at least one and no failure:\n%s",
+					requests, out.String())
 			}
 		})
 	}

@@ -157,7 +157,7 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 			t.Parallel()
 			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
 			if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": c.to}); status != c.status {
-				t.Errorf("got %d %s, want %d", status, body, c.status)
+				t.Errorf("response = %d %s, want %d", status, body, c.status)
 			}
 			got := strings.Join(s.mesh.Load().Warnings, "\n")
 			if !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
@@ -241,7 +241,7 @@ func TestGRPCRouteMatchesMethods(t *testing.T) {
   backendRefs: [{name: cart, port: 80}]}]`)})
 	for path, want := range map[string]int{"/a.B/Get": 200, "/a.B/Put": 404, "/a.C/Put": 200, "/a.D/List": 200} {
 		if status, body := sendRequest(t, s, "POST", path, nil); status != want {
-			t.Errorf("%s: got %d %s, want %d", path, status, body, want)
+			t.Errorf("POST %s = %d %s, want %d", path, status, body, want)
 		}
 	}
 }

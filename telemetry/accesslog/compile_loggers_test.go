@@ -205,7 +205,8 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") ||
 		!strings.Contains(unsupported[1], "access_log[1]") ||
 		!strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
-		t.Errorf("reported %q", unsupported)
+		t.Errorf("unsupported settings = reported %q, want the Fluentd logger and the CEL attribute request.pth",
+			unsupported)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
 		t.Error("Empty is wrong")

@@ -44,7 +44,7 @@ func TestDenialReasonIsAppended(t *testing.T) {
 		got := string(formatterWithDenialReason{c.line}.Append([]byte(before),
 			&telemetry.Record{ResponseCode: 403, Authz: c.authz}))
 		if got != before+c.want {
-			t.Errorf("got %q, want %q", got, c.want)
+			t.Errorf("Append() = %q, want %q", got, c.want)
 		}
 	}
 }

@@ -68,13 +68,13 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 			if !strings.Contains(wait,
 				`msg="failed to send log entries to the log service; retrying" service=logs.default.svc`) ||
 				!strings.Contains(wait, "connection refused") {
-				t.Errorf("%s: first %s", name, wait)
+				t.Errorf(`%s: first log line = %s, want a retry after "connection refused"`, name, wait)
 			}
 			if !strings.Contains(lost,
 				`msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`) ||
 				!strings.Contains(lost, "connection refused") ||
 				!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
-				t.Errorf("%s: then %s", name, lost)
+				t.Errorf("%s: rest of the log = %s, want one line about one dropped entry", name, lost)
 			}
 		}
 	})
@@ -131,7 +131,7 @@ func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
 				testutil.WaitFor(t, "the connections to close", func() bool { return connected.Load() == 0 })
 			}
 			if got := s.Counts(); got != (ServiceCounts{Sent: uint64(n)}) {
-				t.Errorf("counts %+v", got)
+				t.Errorf("Counts() = counts %+v, want %v sent", got, n)
 			}
 		})
 	}
@@ -166,7 +166,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 				t.Errorf("counts %+v, of %d entries", got, c.entryCount())
 			}
 			if !strings.Contains(out.String(), "too old") || !strings.Contains(out.String(), "lost=3") {
-				t.Errorf("logged %s", out)
+				t.Errorf(`log = logged %s, want "too old" and lost=3`, out)
 			}
 		})
 	}

@@ -42,7 +42,7 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	}
 	for _, id := range c.streamIDs {
 		if id.GetNode().GetId() != "waypoint~1" || !strings.HasSuffix(id.GetLogName(), "_envoy_accesslog") {
-			t.Errorf("identifier %v", id)
+			t.Errorf("identifier = identifier %v, want node waypoint~1 and an Envoy log name", id)
 		}
 	}
 	e := c.httpEntries[0]
@@ -86,10 +86,10 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 		t.Errorf("upstream_peer is %v, %v", &peer, err)
 	}
 	if got := c.tcpEntries[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
-		t.Errorf("TCP: %v", got)
+		t.Errorf("TCP properties = TCP: %v, want 11 bytes received and 22 sent", got)
 	}
 	if got := s.Counts(); got != (ServiceCounts{Sent: 2}) {
-		t.Errorf("counts %+v", got)
+		t.Errorf("Counts() = counts %+v, want 2 sent", got)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestOTLPLogsOverGRPC(t *testing.T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.exportRequests) != 1 || len(c.exportRequests[0].GetResourceLogs()) != 1 {
-		t.Fatalf("exports %v, counts %+v", c.exportRequests, s.Counts())
+		t.Fatalf("got exports %v, counts %+v, want one export with one resource", c.exportRequests, s.Counts())
 	}
 	rl := c.exportRequests[0].GetResourceLogs()[0]
 	rec := rl.GetScopeLogs()[0].GetLogRecords()[0]
@@ -182,7 +182,7 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 	logs.Log(&r)
 	s.Close(t.Context())
 	if got := s.Counts(); got != (ServiceCounts{Sent: 1}) || requests != 2 {
-		t.Fatalf("counts %+v, %d requests", got, requests)
+		t.Fatalf("got counts %+v, %d requests, want 1 sent in 2 requests", got, requests)
 	}
 	rl := export.GetResourceLogs()[0]
 	values := map[string]string{"body": rl.GetScopeLogs()[0].GetLogRecords()[0].GetBody().GetStringValue()}

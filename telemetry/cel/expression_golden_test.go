@@ -160,7 +160,7 @@ func TestExpressionsMatchGolden(t *testing.T) {
 		case name == "record":
 			record = value
 			if recs[record] == nil {
-				t.Fatalf("%s:%d: no record %q", file, n, record)
+				t.Fatalf("%s:%d: unknown record %q", file, n, record)
 			}
 			out.WriteString(line + "\n")
 		case strings.HasPrefix(line, "  => "):
@@ -211,7 +211,7 @@ func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 			want := fmt.Sprintf("/%d!%d", i, 200+i)
 			for range 200 {
 				if got, _ := p.Text(r); got != want {
-					t.Errorf("%q, want %q", got, want)
+					t.Errorf("Text() = %q, want %q", got, want)
 					return
 				}
 			}
@@ -250,7 +250,7 @@ func BenchmarkFilter(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if !p.Bool(r) {
-			b.Fatal("false")
+			b.Fatal("Bool() = false, want true")
 		}
 	}
 }

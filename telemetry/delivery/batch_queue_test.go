@@ -62,7 +62,7 @@ func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 				}
 				q.Stop(t.Context())
 				if got := snapshotCounts(&counts); got != c.want {
-					t.Errorf("%+v, want %+v", got, c.want)
+					t.Errorf("counts = %+v, want %+v", got, c.want)
 				}
 			})
 		})
@@ -107,7 +107,7 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				if n := strings.Count(log.String(),
 					"the queue is full because the collector is not keeping up"); n > 1 ||
 					(n > 0) != (c.want.dropped > 0) {
-					t.Errorf("log: %s", &log)
+					t.Errorf("log = log: %s, want one line about the full queue only if items are dropped", &log)
 				}
 			})
 		})

@@ -114,7 +114,7 @@ func TestPermanentErrorIsNotRetried(t *testing.T) {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(context.Context, int) error { return response },
 			func(t *testing.T, c *scriptedCollector, err error) {
 				if len(c.attemptTimes) != 1 || !errors.Is(err, response) {
-					t.Errorf("%d attempts, error %v", len(c.attemptTimes), err)
+					t.Errorf("got %d attempts, error %v, want one attempt and %v", len(c.attemptTimes), err, response)
 				}
 			})
 	}

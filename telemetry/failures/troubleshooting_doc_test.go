@@ -70,7 +70,7 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 	}
 	fixtures, err := filepath.Glob("../../e2e/fake/testdata/failure-*.txt")
 	if err != nil || len(fixtures) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	const quoted = `("(?:[^"\\]|\\.)*")`
 	line := regexp.MustCompile(`(?m)^msg="(request|connection) failed" .* cause=(\w+) reason=` + quoted +

@@ -131,17 +131,17 @@ func TestTextFixtures(t *testing.T) {
 			record = value
 		case "format":
 			if format, err = strconv.Unquote(value); err != nil {
-				t.Fatalf("line %d: %v", line, err)
+				t.Fatalf("line %d: Unquote() failed: %v", line, err)
 			}
 		case "want":
 			cases++
 			want, err := strconv.Unquote(value)
 			if err != nil {
-				t.Fatalf("line %d: %v", line, err)
+				t.Fatalf("line %d: Unquote() failed: %v", line, err)
 			}
 			c, err := Compile(format, testOptions)
 			if err != nil {
-				t.Errorf("line %d: %v", line, err)
+				t.Errorf("line %d: Compile() failed: %v", line, err)
 				continue
 			}
 			if got := string(c.Append(nil, sampleRecords[record])); got != want {
@@ -229,10 +229,10 @@ func TestJSONFormatOutput(t *testing.T) {
 	} {
 		got := string(mustCompileJSON(t, c.format, c.omit).Append(nil, sampleRecords[c.record]))
 		if got != c.want {
-			t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
+			t.Errorf("%s: Append() = %s\nwant %s", c.name, got, c.want)
 		}
 		if !json.Valid([]byte(got)) {
-			t.Errorf("%s: not JSON: %s", c.name, got)
+			t.Errorf("%s: Append() = %s, want valid JSON", c.name, got)
 		}
 	}
 	s, err := structpb.NewStruct(map[string]any{"outer": map[string]any{"key": "%NOPE%"}})
@@ -261,7 +261,7 @@ func TestFormatValueReturnsFalseForMissingValue(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, ok := f.Value(sampleRecords["get"]); got != c.want || ok != c.ok {
-			t.Errorf("%q: %q, %v; want %q, %v", c.format, got, ok, c.want, c.ok)
+			t.Errorf("format %q: Value() = %q, %v; want %q, %v", c.format, got, ok, c.want, c.ok)
 		}
 	}
 }
@@ -277,10 +277,10 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	j := mustCompileJSON(t, istioDefaultJSONFormat, false)
 	buf, r := make([]byte, 0, 4096), sampleRecords["get"]
 	if n := testing.AllocsPerRun(100, func() { buf = f.Append(buf[:0], r) }); n != 0 {
-		t.Errorf("text: %v allocations", n)
+		t.Errorf("text format: got text: %v allocations allocations, want 0", n)
 	}
 	if n := testing.AllocsPerRun(100, func() { buf = j.Append(buf[:0], r) }); n != 0 {
-		t.Errorf("JSON: %v allocations", n)
+		t.Errorf("JSON format: got JSON: %v allocations allocations, want 0", n)
 	}
 }
 
@@ -365,6 +365,7 @@ func TestInvalidOperatorAffectsOnlyItsLogField(t *testing.T) {
 	}
 	r := telemetry.Record{Method: "GET", Protocol: telemetry.HTTP2}
 	if got := string(f.Append(nil, &r)); got != `100% of GET [-] %req(:path)% - HTTP/2%%` || len(notes) != 6 {
-		t.Errorf("%s, and %d notes: %q", got, len(notes), notes)
+		t.Errorf("Append() = %s with %d warnings %q, want only the invalid operators affected and 6 warnings",
+			got, len(notes), notes)
 	}
 }

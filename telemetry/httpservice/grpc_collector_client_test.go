@@ -40,7 +40,8 @@ func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 			}
 		}
 		if len(tries) < int(downtime/LongestRetry)/2 {
-			t.Errorf("%d tries in %v", len(tries), downtime)
+			t.Errorf("got %d connection attempts in %v, want at least %v",
+				len(tries), downtime, int(downtime/LongestRetry)/2)
 		}
 	})
 }

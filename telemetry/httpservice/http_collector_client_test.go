@@ -103,7 +103,7 @@ func TestPostStopsRetrying(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := postTestBatch(t, client); err == nil || n != 1 {
-			t.Errorf("%d requests, error %v", n, err)
+			t.Errorf("Post() made %d requests, error %v, want one request and an error", n, err)
 		}
 	})
 	t.Run("gone", func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestPostStopsRetrying(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if err := client.Post(ctx, "text/plain", nil); err == nil || !strings.Contains(err.Error(), "refused") {
-				t.Errorf("error %v", err)
+				t.Errorf("Post() = error %v, want a refused connection", err)
 			}
 		})
 	})
@@ -131,7 +131,7 @@ func TestHostFromClusterName(t *testing.T) {
 		"zipkin": "zipkin", "a|b": "localhost", "": "localhost",
 	} {
 		if got := Host(cluster); got != want {
-			t.Errorf("%q: %q, want %q", cluster, got, want)
+			t.Errorf("Host(%q) = %q, want %q", cluster, got, want)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestSplitHostAndPath(t *testing.T) {
 		"otel.obs":                             "otel.obs /", "/api/v2/spans": "c /api/v2/spans", "": "c /",
 	} {
 		if host, path, err := splitHostAndPath(uri, "c"); err != nil || host+" "+path != want {
-			t.Errorf("%q: %s %s, %v; want %s", uri, host, path, err, want)
+			t.Errorf("splitHostAndPath(%q) = %s %s, %v; want %s", uri, host, path, err, want)
 		}
 	}
 }

@@ -39,7 +39,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 ||
 		strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
-		t.Errorf("reported %q", unsupported)
+		t.Errorf("unsupported settings = reported %q, want five: three name conflicts, the broken value and the drop",
+			unsupported)
 	}
 	for _, r := range []telemetry.Record{
 		{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201},

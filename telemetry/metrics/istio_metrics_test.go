@@ -280,7 +280,7 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	card := m.Cardinality()
 	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 ||
 		card.Labels[0] != (LabelValues{"source_principal", 3}) || card.Labels[1].Values != 1 {
-		t.Errorf("cardinality %+v", card)
+		t.Errorf("Cardinality() = cardinality %+v, want 3 of 3 label sets, 7 refused, and source_principal first", card)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestMetricOverrides(t *testing.T) {
 		t.Errorf("labels are not as configured:\n%s", got)
 	}
 	if c.ReportingInterval() != 7*time.Second {
-		t.Errorf("interval is %v", c.ReportingInterval())
+		t.Errorf("ReportingInterval() = interval is %v, want 7s", c.ReportingInterval())
 	}
 	all := strings.Join(unsupported, "\n")
 	for _, name := range []string{
@@ -366,7 +366,8 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	} {
 		host, name, _ := destinationServiceLabels(&c.r, c.fallback)
 		if host != c.host || name != c.nam {
-			t.Errorf("%+v: %q %q, want %q %q", c.r.UpstreamCluster, host, name, c.host, c.nam)
+			t.Errorf("destinationServiceLabels(%+v) = %q %q, want %q %q",
+				c.r.UpstreamCluster, host, name, c.host, c.nam)
 		}
 	}
 }
@@ -393,7 +394,7 @@ func TestCacheLookupIgnoresRemovedTimeSeries(t *testing.T) {
 	in.lastFoundEntry.Store(found)
 	c.ObserveHTTP(&r)
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 1\n") || len(m.seriesByLabels) != 1 {
-		t.Errorf("%d series:\n%s", len(m.seriesByLabels), got)
+		t.Errorf("got %d series, want one with a count of 1:\n%s", len(m.seriesByLabels), got)
 	}
 }
 
@@ -426,7 +427,7 @@ func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 		sum += s.valuePerMetric[0].sum.Load()
 	}
 	if sum != workers*each {
-		t.Errorf("counted %d of %d", sum, workers*each)
+		t.Errorf("counted %d requests, want %d", sum, workers*each)
 	}
 }
 
@@ -472,7 +473,7 @@ func TestLaterOverrideWins(t *testing.T) {
 		}})
 	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") ||
 		!strings.Contains(unsupported[0]+unsupported[1], "[le]") {
-		t.Errorf("reported %q", unsupported)
+		t.Errorf("unsupported settings = reported %q, want the labels __name__ and le", unsupported)
 	}
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
@@ -487,7 +488,7 @@ func TestLaterOverrideWins(t *testing.T) {
 		`connection_security_policy="mutual_tls",_1st="3",mine="1",x_a_b="2",le="0.5"} 0`,
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("no %s in\n%s", want, got)
+			t.Errorf("output does not contain %s:\n%s", want, got)
 		}
 	}
 }
@@ -503,7 +504,7 @@ func TestCustomHistogramBuckets(t *testing.T) {
 	got := renderMetrics(t, m)
 	for _, want := range []string{`le="10"} 0`, `le="20"} 1`, `le="+Inf"} 1`, `le="1"} 0`} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%s is missing", want)
+			t.Errorf("the metrics do not contain %s is missing", want)
 		}
 	}
 	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) ||

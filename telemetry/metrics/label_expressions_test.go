@@ -62,7 +62,8 @@ func TestMatchRestrictsOverride(t *testing.T) {
 	if all := strings.Join(unsupported, "\n"); len(unsupported) != 2 ||
 		!strings.Contains(all, "metrics[response_bytes].match") ||
 		!strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
-		t.Errorf("reported %q", unsupported)
+		t.Errorf("unsupported settings = reported %q, want the matches of response_bytes and request_bytes",
+			unsupported)
 	}
 	for _, r := range []telemetry.Record{
 		{Path: "/healthz", ResponseCode: 200}, {Path: "/a", ResponseCode: 200}, {Path: "/b", ResponseCode: 200},
@@ -100,7 +101,7 @@ func TestExpressionValuesAreSanitized(t *testing.T) {
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	if !strings.Contains(got, `,a="/?x",b="`+strings.Repeat("é", maxLabelValueBytes/2)+`"} 1`) {
-		t.Errorf("labels are\n%s", got)
+		t.Errorf("metrics:\nlabels are\n%s\nwant label a sanitized and label b truncated", got)
 	}
 }
 

@@ -45,7 +45,8 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	kind, text := scrapeWithAccept(t, r.ProxyHandler(), prometheusAcceptHeader)
 	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" || !strings.HasSuffix(text, "\n# EOF\n") ||
 		strings.Count(text, "# EOF") != 1 {
-		t.Errorf("%s, end %q", kind, text[max(len(text)-40, 0):])
+		t.Errorf("Content-Type = %s with the ending %q, want OpenMetrics with one final EOF",
+			kind, text[max(len(text)-40, 0):])
 	}
 	var got []string
 	for line := range strings.Lines(text) {
@@ -108,7 +109,7 @@ func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 		"# TYPE istio_agent_scrapes counter\nistio_agent_scrapes_total 1\n",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("no %s", want)
+			t.Errorf("the metrics do not contain no %s", want)
 		}
 	}
 }
@@ -148,7 +149,7 @@ func TestExemplarsAreBounded(t *testing.T) {
 		}
 	}
 	if n := m.storedTraceExemplarCount.Load(); n != maxExemplars {
-		t.Errorf("%d exemplars", n)
+		t.Errorf("stored %d exemplars exemplars, want %v", n, maxExemplars)
 	}
 	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)

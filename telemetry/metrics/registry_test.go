@@ -64,10 +64,10 @@ envoy_server_uptime{} 42
 	}
 	if err := json.Unmarshal([]byte(js.String()), &parsed); err != nil || len(parsed.Stats) != 1 ||
 		parsed.Stats[0].Value != 42 {
-		t.Errorf("JSON %s: %v", js.String(), err)
+		t.Errorf("JSON output = %s (error: %v), want one stat with the value 42", js.String(), err)
 	}
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
-		t.Errorf("Lookup = %d, %v", v, ok)
+		t.Errorf(`Lookup("server.uptime") = Lookup = %d, %v, want 42, true`, v, ok)
 	}
 	s.Remove("cluster_name", "xds-grpc")
 	if _, ok := s.Lookup("cluster.xds-grpc.upstream_cx_active"); ok {
@@ -99,7 +99,7 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 			t.Fatal(err)
 		}
 	} else if encoding == "gzip" {
-		t.Error("not compressed")
+		t.Error("the response is not compressed, want gzip")
 	}
 	out, err := io.ReadAll(body)
 	if err != nil {
@@ -125,7 +125,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		"envoy_cluster_manager_cds_update_success{} 1", "waypoint_config_age_seconds 0",
 	} {
 		if !strings.Contains(proxy, want) {
-			t.Errorf("15090 lacks %s", want)
+			t.Errorf("the proxy's metrics do not contain 15090 lacks %s", want)
 		}
 	}
 	if strings.Contains(proxy, AgentPrefix) || strings.Contains(proxy, "# HELP istio_") {
@@ -137,7 +137,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		"istio_agent_istiod_connection_failures 0", "istio_agent_scrapes_total 1", "istio_requests_total{",
 	} {
 		if !strings.Contains(merged, want) {
-			t.Errorf("15020 lacks %s", want)
+			t.Errorf("the merged metrics do not contain 15020 lacks %s", want)
 		}
 	}
 	if strings.Index(merged, "istio_agent_go_goroutines") > strings.Index(merged, "istio_requests_total") {

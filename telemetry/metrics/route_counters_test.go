@@ -58,12 +58,12 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	})
 	got, since := r.Snapshot()
 	if time.Since(since) > time.Minute {
-		t.Errorf("since %v", since)
+		t.Errorf("Snapshot() start = since %v, want within the last minute", since)
 	}
 	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 0 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
 		"tcp } 1 0 0 0 [{0 1}]}]"
 	if fmt.Sprint(got) != want {
-		t.Errorf("got  %v\nwant %v", got, want)
+		t.Errorf("Snapshot() = %v\nwant %v", got, want)
 	}
 	r.stopCounting()
 	if r.On() {
@@ -78,7 +78,8 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	}
 	if got, _ := r.Snapshot(); len(got) != maxCountedRoutes+1 || got[0].Route != "other" ||
 		got[0].Requests != maxCountedRoutes {
-		t.Errorf("%d routes, first %v", len(got), got[0])
+		t.Errorf(`Snapshot() = %d routes, first %v, want %v routes with "other" first`,
+			len(got), got[0], maxCountedRoutes+1)
 	}
 }
 

@@ -209,7 +209,7 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 	var later *delivery.RetryableError
 	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) ||
 		later.After < 20*time.Second || later.After > 30*time.Second {
-		t.Errorf("Retry-After %s: %v", soon, later)
+		t.Errorf("Logs() with Retry-After %s = %v, want a retry in 20s to 30s", soon, later)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestPartialSuccessIsReported(t *testing.T) {
 				&tracepb.ExportTraceServiceRequest{}),
 		} {
 			if got := describeExportResult(err); got != want {
-				t.Errorf("%s: %s, want %s", name, got, want)
+				t.Errorf("%s: export result = %s, want %s", name, got, want)
 			}
 		}
 	}

@@ -64,7 +64,7 @@ func TestFilterMatch(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := tc.filter.Match(tc.record); got != tc.want {
-				t.Errorf("match is %v", got)
+				t.Errorf("Match() = match is %v, want %v", got, tc.want)
 			}
 		})
 	}

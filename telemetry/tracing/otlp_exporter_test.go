@@ -80,7 +80,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 			}
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 9, Failed: 1}) {
-				t.Errorf("counts %+v", got)
+				t.Errorf("Counts() = counts %+v, want 9 sent and 1 failed", got)
 			}
 		})
 	}

@@ -59,7 +59,7 @@ func TestSamplingDecision(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, reason := tr.Decide(headerMap{}, low); got != low || reason != Sampled {
-		t.Errorf("without packing: %s %v", got, reason)
+		t.Errorf("Decide() without reason packing = without packing: %s %v, want %v Sampled", got, reason, low)
 	}
 	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`),
 		RequestIDConfig{UseForSampling: true})
@@ -168,7 +168,7 @@ func TestExtractTraceContext(t *testing.T) {
 	} {
 		tr, sp, sa := c.extract(c.headers)
 		if tr != c.trace || sp != c.span || sa != c.sample {
-			t.Errorf("%s: %q %q %s, want %q %q %s", c.name, tr, sp, sa, c.trace, c.span, c.sample)
+			t.Errorf("%s: extracted %q %q %s, want %q %q %s", c.name, tr, sp, sa, c.trace, c.span, c.sample)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func TestB3FallsBackToW3C(t *testing.T) {
 	span.Inject(out)
 	if out["x-b3-traceid"] != "4bf92f3577b34da6a3ce929d0e0e4736" || out["x-b3-parentspanid"] != "00f067aa0ba902b7" ||
 		out["traceparent"] != "00-4bf92f3577b34da6a3ce929d0e0e4736-"+out["x-b3-spanid"]+"-01" || out["b3"] != "" {
-		t.Errorf("injected %v", out)
+		t.Errorf("injected headers = injected %v, want the W3C trace continued in B3 and traceparent", out)
 	}
 }
 
@@ -247,11 +247,11 @@ func TestTraceIDOptions(t *testing.T) {
 	shared := newTracer(t, p, config(`"shared_span_context":false`, `"shared_span_context":true`)).Start(in, Sampled)
 	out := headerMap{}
 	if shared.Inject(out); out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.spanContext.sharesSpanIDWithCaller {
-		t.Errorf("shared span: %v", out)
+		t.Errorf("injected headers = shared span: %v, want the caller's span ID", out)
 	}
 	narrow := newTracer(t, p, config(`"trace_id_128bit":true`, `"trace_id_128bit":false`)).Start(headerMap{}, NotTraced)
 	if out = (headerMap{}); len(narrow.TraceID()) != 16 {
-		t.Errorf("64 bits: %s", narrow.TraceID())
+		t.Errorf("TraceID() = 64 bits: %s, want 16 digits", narrow.TraceID())
 	}
 	if narrow.Inject(out); out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
 		t.Errorf("64 bits, not sampled: %v", out)
@@ -316,7 +316,7 @@ func FuzzExtract(f *testing.F) {
 				continue
 			}
 			if !in.parentSpan.isValid() {
-				t.Errorf("%+v is accepted", in.parentSpan)
+				t.Errorf("extracted parent = %+v is accepted, want a valid one", in.parentSpan)
 			}
 			b3, w3c := headerMap{}, headerMap{}
 			injectB3(b3, &in.parentSpan)
@@ -334,7 +334,7 @@ func FuzzExtract(f *testing.F) {
 func TestFormatHex64(t *testing.T) {
 	for _, v := range []uint64{0, 1, 0x0123456789abcdef, 0xfedcba9876543210, 0x9a0a9f90f9a90af0, 1<<64 - 1} {
 		if got, want := formatHex64(v), fmt.Sprintf("%016x", v); got != want {
-			t.Errorf("%s, want %s", got, want)
+			t.Errorf("formatHex64() = %s, want %s", got, want)
 		}
 	}
 }

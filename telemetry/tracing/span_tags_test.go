@@ -56,7 +56,7 @@ func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 	r.ResponseCode = 0
 	tags, failed := newTracer(t, p, zipkinTracingJSON("")).buildTags(r)
 	if failed || !slices.ContainsFunc(tags, func(t spanTag) bool { return t.name == "error" && t.value == "true" }) {
-		t.Errorf("failed %t, tags %v", failed, tags)
+		t.Errorf("buildTags(): failed %t, tags %v, want not failed, with the tag error=true", failed, tags)
 	}
 }
 
@@ -75,10 +75,11 @@ func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	}
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
-		t.Fatalf("counts %+v", c)
+		t.Fatalf("Counts() = counts %+v, want 2 sent", c)
 	}
 	spans := (<-recv.requests).ResourceSpans[0].ScopeSpans[0].Spans
 	if spans[0].Name != "to alice" || spans[1].Name != "to b\uFFFDb" {
-		t.Errorf("names %q and %q", spans[0].Name, spans[1].Name)
+		t.Errorf(`span names = %q and %q, want "to alice" and a replacement character in the second`,
+			spans[0].Name, spans[1].Name)
 	}
 }

@@ -65,7 +65,7 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 		}
 		got := append(z.appendSpan([]byte{'['}, &c.span), ']')
 		if !reflect.DeepEqual(mustDecodeJSON(t, got), mustDecodeJSON(t, want)) || len(got) != len(want) {
-			t.Errorf("%s\n%s\nwant\n%s", name, got, want)
+			t.Errorf("%s: appendSpan() =\n%s\nwant\n%s", name, got, want)
 		}
 		if room := z.estimateSize(&c.span); len(got) > room && name != "texts" {
 			t.Errorf("%s: encoded %d bytes, want at most the estimated %d", name, len(got), room)

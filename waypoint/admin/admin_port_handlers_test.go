@@ -42,7 +42,8 @@ func TestClustersEndpoint(t *testing.T) {
 
 	all := parseProtoJSON(t, w.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
 	if len(all.GetClusterStatuses()) != len(w.clusters.All()) {
-		t.Errorf("%d clusters", len(all.GetClusterStatuses()))
+		t.Errorf("GET /clusters lists %d clusters clusters, want %v",
+			len(all.GetClusterStatuses()), len(w.clusters.All()))
 	}
 	for _, c := range all.GetClusterStatuses() {
 		if c.GetName() != "inbound-vip|5000|http|helloworld.default.svc.cluster.local" {
@@ -51,7 +52,7 @@ func TestClustersEndpoint(t *testing.T) {
 		h := c.GetHostStatuses()[0]
 		internal := h.GetAddress().GetEnvoyInternalAddress()
 		if internal.GetServerListenerName() != "connect_originate" || internal.GetEndpointId() != "10.244.0.2:5000" {
-			t.Errorf("address %v", h.GetAddress())
+			t.Errorf("host address = address %v, want 10.244.0.2:5000 through connect_originate", h.GetAddress())
 		}
 		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 ||
 			!c.GetAddedViaApi() {
@@ -62,7 +63,7 @@ func TestClustersEndpoint(t *testing.T) {
 			stats[st.GetName()] = st.GetValue()
 		}
 		if stats["cx_total"] != 2 || stats["rq_active"] != 1 || stats["rq_success"] != 3 {
-			t.Errorf("stats %v", stats)
+			t.Errorf("host stats = stats %v, want cx_total 2, rq_active 1 and rq_success 3", stats)
 		}
 		return
 	}
@@ -111,7 +112,7 @@ func TestInfoEndpoints(t *testing.T) {
 	}
 	var script struct{ State string }
 	if err := json.Unmarshal([]byte(w.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
-		t.Errorf("state %q, %v", script.State, err)
+		t.Errorf("state in /server_info = state %q, %v, want LIVE", script.State, err)
 	}
 
 	certs := parseProtoJSON(t, w.getAdminBody("/certs"), &adminv3.Certificates{})
@@ -133,7 +134,7 @@ func TestInfoEndpoints(t *testing.T) {
 		"connect_terminate::0.0.0.0:15008\n", "connect_terminate::[::]:15008\n", "prometheus::[::]:" + port + "\n",
 	} {
 		if !strings.Contains(listeners, want) {
-			t.Errorf("no %q in %s", want, listeners)
+			t.Errorf("output does not contain %q:\n%s", want, listeners)
 		}
 	}
 	statuses := parseProtoJSON(t, w.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
@@ -179,7 +180,7 @@ func TestBugReportEndpoints(t *testing.T) {
 		"stats/prometheus", "runtime",
 	} {
 		if w.getAdminBody("/"+path) == "" {
-			t.Errorf("%s is empty", path)
+			t.Errorf("GET /%s is empty returned an empty body", path)
 		}
 	}
 	if got := w.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
@@ -228,9 +229,9 @@ func TestMutatingEndpoints(t *testing.T) {
 	}
 	select {
 	case <-w.drainCalls:
-		t.Error("drained")
+		t.Error("the request started a drain, want it rejected")
 	case <-w.quitCalls:
-		t.Error("quit")
+		t.Error("the request stopped the server, want it rejected")
 	default:
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful")
@@ -267,7 +268,7 @@ func TestStatsEndpoint(t *testing.T) {
 		"cluster.xds-grpc.upstream_cx_active: 1\n", "workload_discovery.total: 7\n", "server.version: 74565\n",
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("no %q in\n%s", want, got)
+			t.Errorf("output does not contain %q:\n%s", want, got)
 		}
 	}
 	var all struct {
@@ -312,7 +313,7 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 			"limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n",
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("no %q in\n%s", want, got)
+			t.Errorf("output does not contain %q:\n%s", want, got)
 		}
 	}
 	var c metrics.Cardinality
@@ -337,7 +338,7 @@ func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 		"Listener main_internal, filter chain", "env FOO",
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("no %q in\n%s", want, got)
+			t.Errorf("output does not contain %q:\n%s", want, got)
 		}
 	}
 	var c struct {

@@ -45,7 +45,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 	}
 	a := testutil.Any(l)
 	if len(a.GetValue()) <= largeMessageThresholdBytes {
-		t.Fatal("not large")
+		t.Fatal("the test listener is below the size threshold, want it above")
 	}
 	redactMessage(l.ProtoReflect(), false)
 	section := func(a *anypb.Any) proto.Message {

@@ -34,7 +34,7 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 		}
 	}
 	if n := strings.Count(w.log.String(), "Envoy proxy is NOT ready: config not received"); n != 1 {
-		t.Errorf("logged %d times:\n%s", n, w.log)
+		t.Errorf("the readiness failure was logged %d times, want once:\n%s", n, w.log)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestStatusPort(t *testing.T) {
 			"istio_agent_xds_proxy_requests", `istio_agent_istiod_connection_terminations{type="error"}`,
 			`istio_agent_istiod_connection_terminations{type="cancelled"}`} {
 			if !strings.Contains(a.body, want) {
-				t.Errorf("%s: no %s", path, want)
+				t.Errorf("GET %s does not contain %s", path, want)
 			}
 		}
 	}
@@ -94,7 +94,7 @@ func TestStatusPort(t *testing.T) {
 		"/app-health": http.StatusBadRequest,
 	} {
 		if a := w.do(http.MethodGet, status, path); a.status != want {
-			t.Errorf("%s: %d %s, want %d", path, a.status, a.body, want)
+			t.Errorf("GET %s = %d %s, want %d", path, a.status, a.body, want)
 		}
 	}
 	if a := w.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-w.drainCalls {
@@ -124,7 +124,7 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 			n = "1"
 		}
 		if line := "istio_agent_" + want + `{request_type="csr"} ` + n + "\n"; !strings.Contains(b.String(), line) {
-			t.Errorf("no %s in\n%s", line, b.String())
+			t.Errorf("output does not contain %s:\n%s", line, b.String())
 		}
 	}
 }
@@ -147,21 +147,21 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 			r.Header.Set("X-Forwarded-For", "127.0.0.1")
 			out := httptest.NewRecorder()
 			if h.ServeHTTP(out, r); out.Code != http.StatusForbidden {
-				t.Errorf("%s from %q: %d", r.URL, remote, out.Code)
+				t.Errorf("%s from %q: status = %d, want 403", r.URL, remote, out.Code)
 			}
 		}
 		r := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 		r.RemoteAddr = remote
 		out := httptest.NewRecorder()
 		if h.ServeHTTP(out, r); out.Code != http.StatusOK {
-			t.Errorf("metrics from %q: %d", remote, out.Code)
+			t.Errorf("metrics from %q: status = %d, want 200", remote, out.Code)
 		}
 	}
 	select {
 	case <-w.drainCalls:
-		t.Error("drained")
+		t.Error("the request started a drain, want it rejected")
 	case <-w.quitCalls:
-		t.Error("quit")
+		t.Error("the request stopped the server, want it rejected")
 	default:
 	}
 	for _, local := range []string{"127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"} {
@@ -169,7 +169,7 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 		r.RemoteAddr, r.Host = local, "localhost:15020"
 		out := httptest.NewRecorder()
 		if h.ServeHTTP(out, r); out.Code != http.StatusOK {
-			t.Errorf("pprof from %s: %d", local, out.Code)
+			t.Errorf("pprof from %s: status = %d, want 200", local, out.Code)
 		}
 	}
 }

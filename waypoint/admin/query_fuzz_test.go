@@ -59,7 +59,7 @@ func FuzzQueries(f *testing.F) {
 			Method: http.MethodGet, URL: u, Host: "localhost", Header: http.Header{}, RemoteAddr: "127.0.0.1:1",
 		})
 		if w.Code >= http.StatusInternalServerError && w.Code != http.StatusServiceUnavailable {
-			t.Errorf("status %d: %s", w.Code, w.Body)
+			t.Errorf("status = %d, want no server error: %s", w.Code, w.Body)
 		}
 
 		m := parseFieldMask(u.Query().Get("mask"))

@@ -66,7 +66,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 		}
 		for _, want := range []string{`"[redacted]"`, `"W3JlZGFjdGVkXQ=="`, `"shown"`, `"chain"`} {
 			if !strings.Contains(got, want) {
-				t.Errorf("%s: no %s in %s", name, want, got)
+				t.Errorf("%s: the dump does not contain %s: %s", name, want, got)
 			}
 		}
 		if !proto.Equal(original, before) {

@@ -39,12 +39,12 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 		"circuit_breakers.default.rq_open: 0", "circuit_breakers.default.remaining_rq: 4294967292",
 		"circuit_breakers.default.rq_retry_open: 0"} {
 		if !strings.Contains(text.String(), "cluster."+name+"."+want+"\n") {
-			t.Errorf("no %s in\n%s", want, text.String())
+			t.Errorf("output does not contain %s:\n%s", want, text.String())
 		}
 	}
 	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
 		if strings.Contains(r.Setting, "statsInclusion") {
-			t.Errorf("reported: %+v", r)
+			t.Errorf("stats inclusion is unexpectedly reported as unsupported: reported: %+v", r)
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		"listener.0.0.0.0_15008.downstream_cx_active: 3\n", "listener.0.0.0.0_15008.downstream_cx_total: 7\n",
 	} {
 		if !strings.Contains(text.String(), want) {
-			t.Errorf("no %q in\n%s", want, text.String())
+			t.Errorf("output does not contain %q:\n%s", want, text.String())
 		}
 	}
 	for _, want := range []string{
@@ -86,7 +86,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		"envoy_listener_downstream_cx_active{listener_address=\"0.0.0.0_15008\"} 3\n",
 	} {
 		if !strings.Contains(prom.String(), want) {
-			t.Errorf("no %q in\n%s", want, prom.String())
+			t.Errorf("output does not contain %q:\n%s", want, prom.String())
 		}
 	}
 	if n := strings.Count(text.String(), "upstream_rq_total"); n != 1 {
@@ -101,7 +101,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		"cluster.inbound-vip|5000": false, "downstream_cx_active": false, `listener\..*\.downstream_cx_total`: false,
 	} {
 		if named[pattern] != want {
-			t.Errorf("%q is reported: %v", pattern, named[pattern])
+			t.Errorf("pattern %q reported = %v, want %v", pattern, named[pattern], want)
 		}
 	}
 }

@@ -361,7 +361,7 @@ func (w *testEnv) getAdminBody(path string) string {
 	w.t.Helper()
 	a := w.do(http.MethodGet, w.adminServer.AdminAddr(), path)
 	if a.status != http.StatusOK {
-		w.t.Fatalf("GET %s: %d %s", path, a.status, a.body)
+		w.t.Fatalf("GET %s = %d %s, want 200", path, a.status, a.body)
 	}
 	return a.body
 }

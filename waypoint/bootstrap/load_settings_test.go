@@ -42,7 +42,7 @@ func parseFixture(text string) (out []fixtureSection) {
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -249,7 +249,8 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 		if reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 			return strings.Contains(r.Setting, gowaypointEnvPrefix)
 		}); reported != c.reported {
-			t.Errorf("%s: reports %v", c.env, b.UnsupportedSettings)
+			t.Errorf("with %s: unsupported settings = %v, want the variable reported = %v",
+				c.env, b.UnsupportedSettings, c.reported)
 		}
 	}
 }
@@ -283,7 +284,8 @@ func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 			return strings.Contains(r.Setting, "MAX_CONNECTIONS") || strings.Contains(r.Setting, "runtimeValues")
 		})
 		if b.MaxConnections != c.want || reported != c.reported {
-			t.Errorf("%s: %d, reports %v", c.env, b.MaxConnections, b.UnsupportedSettings)
+			t.Errorf("with %s: MaxConnections = %d with reports %v, want %v and reported = %v",
+				c.env, b.MaxConnections, b.UnsupportedSettings, c.want, c.reported)
 		}
 	}
 }
@@ -317,7 +319,7 @@ func TestLoadParsesTrustedGateways(t *testing.T) {
 		},
 	} {
 		if b := loadWithEnv(t, env); !slices.Equal(b.TrustedGateways, want) {
-			t.Errorf("%s: %q, want %q", env, b.TrustedGateways, want)
+			t.Errorf("with %s: TrustedGateways = %q, want %q", env, b.TrustedGateways, want)
 		}
 	}
 }

@@ -25,7 +25,8 @@ func TestMaxRequests(t *testing.T) {
 		t.Error("not two of three")
 	}
 	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlightCount() != 1 {
-		t.Errorf("%d overflows, %d active", c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
+		t.Errorf("got %d overflows and %d active requests, want 1 and 2",
+			c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
 	}
 	b.EndRequest()
 	if !a.TryBeginRequest() {
@@ -183,7 +184,8 @@ func TestMaxConnections(t *testing.T) {
 			c.Stats.ConnectionsTotal.Load())
 	}
 	if c.Stats.PendingRequestsActive.Load() != 0 || c.Stats.RequestOverflows.Load() != 0 {
-		t.Errorf("pending %d, overflows %d", c.Stats.PendingRequestsActive.Load(), c.Stats.RequestOverflows.Load())
+		t.Errorf("got %d pending requests and %d overflows, want none",
+			c.Stats.PendingRequestsActive.Load(), c.Stats.RequestOverflows.Load())
 	}
 }
 

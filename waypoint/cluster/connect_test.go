@@ -70,7 +70,7 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 			}
 			if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
 				f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
-				f.t.Errorf("or picked: %v", err)
+				f.t.Errorf("cluster Connect() = or picked: %v, want a counted ErrNoHealthyHost", err)
 			}
 		})
 }
@@ -195,7 +195,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 			l, err := lease(f, time.Second)
 			if err != nil || h.InFlightCount() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
 				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessCheckRegistered.Load() {
-				f.t.Fatalf("%v, %d active", err, h.InFlightCount())
+				f.t.Fatalf("lease() = %v with %d in flight, want one counted request", err, h.InFlightCount())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
 				f.t.Errorf("beyond max_requests: %v", err)
@@ -213,7 +213,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.InFlightCount(), h.Ejected())
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
-			f.t.Errorf("without endpoints: %v", err)
+			f.t.Errorf("lease() without endpoints = without endpoints: %v, want ErrNoHealthyHost", err)
 		}
 	})
 	// A caller whose timeout is shorter than the handshake triggers one
@@ -280,8 +280,8 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
 					!c.Hosts()[1].IsExcludedFromLoadBalancing() {
-					t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(),
-						c.Stats.Ejections.Load())
+					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host "+
+						"excluded", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
 				}
 				start := time.Now()
 				if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
@@ -317,7 +317,8 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 				<-served, <-served, <-served,
 			}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) ||
 				len(f.cluster.pendingRequests.waiters) > 0 {
-				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.cluster.pendingRequests.waiters))
+				f.t.Errorf("%s: served = %q with %d still waiting, want 0, 1 and 2 in order and none waiting",
+					name, got, len(f.cluster.pendingRequests.waiters))
 			}
 		})
 	}

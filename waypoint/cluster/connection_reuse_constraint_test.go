@@ -40,7 +40,8 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		}
 		got := c.ConnPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
 		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
-			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.ExpectedServerNames)
+			t.Errorf("%+v: SNI %q, certificate %q, want %q and %q",
+				e, got.SNI, got.ExpectedServerNames, e.sni, e.verify)
 		}
 	}
 	if got := c.ConnPoolKeyForTCP(netip.AddrPort{},
@@ -272,7 +273,7 @@ func TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality(t *testing.T) {
 	for i, a := range all {
 		for j, b := range all {
 			if equalConnPoolKeys(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
-				t.Errorf("%+v and %+v", a, b)
+				t.Errorf("keys %+v and %+v: equality differs from the expected %v", a, b, i == j)
 			}
 		}
 	}

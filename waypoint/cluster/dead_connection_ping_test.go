@@ -75,7 +75,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 			h.BeginRequest()
 			conn, err := h.Connect(t.Context(), nil)
 			if took := time.Since(start); err != nil || took > longest {
-				t.Fatalf("after %v: %v", took, err)
+				t.Fatalf("the request ended after %v with %v, want success within %v", took, err, longest)
 			}
 			return conn
 		}

@@ -104,7 +104,7 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 		r := NewResolver(startDNSServer(t, truncate))
 		addrs, ttl, err := r.Lookup(t.Context(), "ip4", "long.example.")
 		if err != nil || ttl != 7*time.Second || !slices.Equal(addrs, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) {
-			t.Errorf("truncated %v: %v for %v, %v", truncate, addrs, ttl, err)
+			t.Errorf("truncated = %v: Lookup() = %v for %v, %v, want 192.0.2.1 for 7s", truncate, addrs, ttl, err)
 		}
 		if _, ttl, err := r.Lookup(t.Context(), "ip4", "short.example."); err == nil || ttl != 0 {
 			t.Errorf("Lookup() of an unknown name = TTL a name that nobody has: for %v, %v, want 0 and an error",
@@ -176,7 +176,7 @@ func TestResolverRetransmitsLostQuery(t *testing.T) {
 	start := time.Now()
 	addrs, _, err := NewResolver(r).Lookup(t.Context(), "ip", "long.example.")
 	if took := time.Since(start); err != nil || len(addrs) != 1 || took > 4*time.Second {
-		t.Errorf("%v, %v after %v", addrs, err, took)
+		t.Errorf("Lookup() = %v, %v after %v, want one address within 4s", addrs, err, took)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 	}
 	for _, name := range []string{"respects", "does not"} {
 		if got := dial(name); got != "192.0.2.1:80" {
-			t.Errorf("%s, at once: %s", name, got)
+			t.Errorf("first dial(%s) = %s, want 192.0.2.1:80", name, got)
 		}
 	}
 	z.setAddrs("a.example", "192.0.2.2")
@@ -252,7 +252,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 			}
 		}
 		if !reaches("strict") || !reaches("logical") {
-			t.Fatal("no endpoint")
+			t.Fatal("a cluster has no endpoint at the start, want both reachable")
 		}
 		z.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
 		if waitForLookups(); !reaches("strict") {

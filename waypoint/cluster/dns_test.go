@@ -91,7 +91,7 @@ func TestDNSCacheEviction(t *testing.T) {
 			defer n.mu.Unlock()
 			if got := strings.NewReplacer("192.0.2.", "", ":443",
 				"").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries)))); got != names {
-				t.Errorf("%s: %s, want %s", when, got, names)
+				t.Errorf("%s: cached names = %s, want %s", when, got, names)
 			}
 		}
 		if err := use(1, 2, 3, 1, 4); err != nil {
@@ -226,7 +226,7 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 			})
 			start := time.Now()
 			if got := pickAddressOrError(m.Get("c"), "") + " after " + time.Since(start).String(); got != want {
-				t.Errorf("%s, want %s", got, want)
+				t.Errorf("picked address = %s, want %s", got, want)
 			}
 		})
 	}

@@ -227,7 +227,7 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 			}
 		}
 		if z.lookupCount("a.example.com") != 1 {
-			t.Errorf("%d look-ups", z.lookupCount("a.example.com"))
+			t.Errorf("got %d look-ups lookups, want 1", z.lookupCount("a.example.com"))
 		}
 	})
 }

@@ -19,7 +19,7 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 			t.Helper()
 			c := m.GoogleGRPCCluster("opa:9191", GoogleGRPCTarget{"opa", 9191})
 			if h, err := c.PickHost(&PickContext{}); err != nil || h.EndpointKey != want {
-				t.Fatalf("%v, %v; want %s", h, err, want)
+				t.Fatalf("PickHost() = %v, %v; want %s", h, err, want)
 			}
 			return c
 		}

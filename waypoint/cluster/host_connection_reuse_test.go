@@ -31,7 +31,8 @@ func TestConnectionsAreReused(t *testing.T) {
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
 					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isUpToDate() {
-					f.t.Errorf("request %d: %+v on %+v", i, l, l.ConnTelemetry)
+					f.t.Errorf("request request %d: %+v on %+v, want connection 1, new = %v, without TLS",
+						i, l, l.ConnTelemetry, fresh)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
 					f.t.Errorf(`request %d: PeerInfo() = %+v, want the baggage "pod at 10.0.0.1:80"`, i, info)
@@ -319,7 +320,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
 			})
 			if f.manager.PruneRemovedClusters(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
-				f.t.Errorf("clusters %v", f.manager.All())
+				f.t.Errorf(`clusters after pruning = clusters %v, want only "other" with one host`, f.manager.All())
 			}
 		},
 	} {
@@ -395,12 +396,12 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 				c.do(f, h)
 				time.Sleep(c.stays - time.Second)
 				if again, _ := f.cluster.PickHost(pick); again != h {
-					f.t.Errorf("%s: forgotten before %v", c.name, c.stays)
+					f.t.Errorf("%s: the host expired before %v, want it kept", c.name, c.stays)
 				}
 				time.Sleep(2 * time.Second)
 				synctest.Wait()
 				if again, _ := f.cluster.PickHost(pick); again == h || !h.closed {
-					f.t.Errorf("%s: remembered after %v", c.name, c.stays)
+					f.t.Errorf("%s: the host is still cached after %v, want it closed", c.name, c.stays)
 				}
 			})
 	}

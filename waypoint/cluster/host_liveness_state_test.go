@@ -278,12 +278,13 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		for key, part := range measurePickDistribution(t, c, 4000) {
 			if !approxEqual(part, 0.25) {
-				t.Errorf("%s gets %.2f", key, part)
+				t.Errorf("share of %s = %.2f, want 0.25", key, part)
 			}
 		}
 		for _, h := range c.Hosts() {
 			if h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() {
-				t.Errorf("%s: %v, avoided: %v", h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing())
+				t.Errorf("%s: %v, avoided: %v, want unreachable and not avoided",
+					h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing())
 			}
 		}
 	})

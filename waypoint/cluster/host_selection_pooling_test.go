@@ -78,7 +78,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
 		if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
 			!approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
-			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
+			t.Errorf("policy %d with weights 1, 1, 2: shares = %v, want %v for the third host", p, s, heavy)
 		}
 	}
 }
@@ -113,14 +113,14 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 	})
 	if _, err := c.PickHost(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
-		t.Errorf("panic threshold 0: %v", err)
+		t.Errorf("PickHost() with panic threshold 0 = panic threshold 0: %v, want ErrNoHealthyHost", err)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 		LB:        compiled.LBConfig{PanicThreshold: 50},
 	})
 	if _, err := c.PickHost(&PickContext{}); err != nil {
-		t.Errorf("panic threshold 50: %v", err)
+		t.Errorf("PickHost() with panic threshold 50 failed: panic threshold 50: %v", err)
 	}
 	// Half of priority 0 is healthy, so it keeps 1.4 × 0.5 of the traffic and
 	// the rest goes to priority 1.
@@ -129,7 +129,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
 	if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
 		!approxEqual(s["10.0.1.1:80"], 0.3) {
-		t.Errorf("spill-over: %v", s)
+		t.Errorf("shares = spill-over: %v, want 0.7 and 0.3 by priority", s)
 	}
 }
 

@@ -91,7 +91,7 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 			shares[k] += 1.0 / 20000
 		}
 		if shares["10.0.0.3:80"] != 0 || !approxEqual(shares["10.0.0.2:80"], 0.75) {
-			t.Errorf("%s: weights 1 and 3: %v", name, shares)
+			t.Errorf("%s: shares = %v, want 0.75 for weight 3 and 0 for the third host", name, shares)
 		}
 	}
 }
@@ -183,6 +183,6 @@ func TestLocalityWeights(t *testing.T) {
 		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
-		t.Errorf("no weights: %v", s)
+		t.Errorf("shares without locality weights = no weights: %v, want 0.5 for the first host", s)
 	}
 }

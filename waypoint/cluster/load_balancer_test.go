@@ -109,7 +109,7 @@ func TestRoundRobinOrder(t *testing.T) {
 	} {
 		_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: c.endpoints, LB: c.lb})
 		if got := pickHostsNTimes(cluster, 8, PickContext{}); got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+			t.Errorf("%s: picks = %s, want %s", c.name, got, c.want)
 		}
 	}
 	// Times that previous hosts are skipped.
@@ -192,7 +192,7 @@ func TestLocalityTrafficShares(t *testing.T) {
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
 		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
-		t.Errorf("by turns: %v", s)
+		t.Errorf("shares = by turns: %v, want them to follow the locality weights", s)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	}
 	r := newHashRing(six, 12)
 	if got := places(len(r), func(i int) *Host { return r.hostFor(0, i) }); got != "420531135240" {
-		t.Errorf("a ring: %s", got)
+		t.Errorf("ring order = a ring: %s, want 420531135240", got)
 	}
 	if first := xxhash.Sum64String("127.0.0.1:90_0"); !slices.Contains(r, ringEntry{first, six[0].host}) {
 		t.Error("the first host's first point is missing")
@@ -327,7 +327,7 @@ func TestEjectionLifecycle(t *testing.T) {
 			lasts = append(lasts, out(a))
 		}
 		if got := fmt.Sprint(lasts); got != "[1m0s 1m10s 1m10s 1m0s 30s]" {
-			t.Errorf("ejections last %s", got)
+			t.Errorf("ejection times = ejections last %s, want [1m0s 1m10s 1m10s 1m0s 30s]", got)
 		}
 		fail(a)
 		m.Update(fourHostConfig(nil))
@@ -446,6 +446,6 @@ func TestPartialUpdateLeavesOtherClustersUnchanged(t *testing.T) {
 	m.PruneRemovedClusters()
 	if len(before) != 1 || len(m.All()) != 3 || m.Get("c") != c || c.snapshot.Load() != view ||
 		len(m.Get("a").Hosts()) != 2 || len(m.Get("b").Hosts()) != 3 {
-		t.Errorf("%v, then %v", before, m.All())
+		t.Errorf("clusters = %v before and %v after the update, want c unchanged, and a and b added", before, m.All())
 	}
 }

@@ -112,10 +112,10 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 				h := c.Hosts()[0]
 				reportOutcomes(h, tt.outcomes...)
 				if h.Ejected() != tt.want {
-					t.Errorf("ejected: %v", h.Ejected())
+					t.Errorf("Ejected() = ejected: %v, want %v", h.Ejected(), tt.want)
 				}
 				if s := measurePickDistribution(t, c, 200)[h.EndpointKey]; (s == 0) != tt.want {
-					t.Errorf("picked: %.2f", s)
+					t.Errorf("share of picks = picked: %.2f, want zero = %v", s, tt.want)
 				}
 			})
 		})
@@ -134,7 +134,7 @@ func TestOnlyConfiguredStatusesCountAsErrors(t *testing.T) {
 			good.ReportResponse(503)
 		}
 		if !bad.Ejected() || good.Ejected() {
-			t.Errorf("429 ejects: %v, 503 ejects: %v", bad.Ejected(), good.Ejected())
+			t.Errorf("ejected after 429 = %v and after 503 = %v, want true and false", bad.Ejected(), good.Ejected())
 		}
 	})
 }

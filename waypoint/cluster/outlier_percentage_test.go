@@ -55,11 +55,11 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			time.Sleep(11 * time.Second)
 			for i, h := range c.Hosts() {
 				if h.Ejected() != (tt.want && i == 0) {
-					t.Errorf("%s: host %d ejected: %v", tt.name, i, h.Ejected())
+					t.Errorf("%s: host %d: Ejected() = %v, want %v", tt.name, i, h.Ejected(), tt.want && i == 0)
 				}
 			}
 			if s := measurePickDistribution(t, c, 200)[c.Hosts()[0].EndpointKey]; (s == 0) != tt.want {
-				t.Errorf("%s: picked: %.2f", tt.name, s)
+				t.Errorf("%s: share of picks = %.2f, want zero = %v", tt.name, s, tt.want)
 			}
 			time.Sleep(time.Minute)
 			if c.Hosts()[0].Ejected() {

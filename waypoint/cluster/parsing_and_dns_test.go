@@ -44,7 +44,8 @@ func TestParseTextLoadReport(t *testing.T) {
 		}
 		if field, value, ok := strings.Cut(c.want, "="); ok &&
 			fmt.Sprint(findLargestORCAMetric(r, []string{"none", field})) != value {
-			t.Errorf("%q: %s is %v", c.text, field, findLargestORCAMetric(r, []string{field}))
+			t.Errorf("report %q: metric %s = %v, want %v",
+				c.text, field, findLargestORCAMetric(r, []string{field}), value)
 		}
 	}
 	r := &orcav3.OrcaLoadReport{RequestCost: map[string]float64{"a": 2, "b": 3}}
@@ -53,7 +54,7 @@ func TestParseTextLoadReport(t *testing.T) {
 		"request_cost": 0,
 	} {
 		if got := findLargestORCAMetric(r, strings.Fields(names)); got != want {
-			t.Errorf("%s: %v, want %v", names, got, want)
+			t.Errorf("findLargestORCAMetric(%s) = %v, want %v", names, got, want)
 		}
 	}
 }
@@ -133,7 +134,7 @@ func TestDNSRefreshDelay(t *testing.T) {
 			}
 		}
 		if (len(seen) > 1) != (c.dns.Jitter > 0) {
-			t.Errorf("%+v: %d different pauses", c.dns, len(seen))
+			t.Errorf("%+v: got %d distinct delays, want several only with jitter", c.dns, len(seen))
 		}
 	}
 }
@@ -169,7 +170,7 @@ func TestConnectFailureReasonWording(t *testing.T) {
 		"overflow": errors.New("overflow"),
 	} {
 		if got := TransportFailureReason(err); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("TransportFailureReason() = %q, want %q", got, want)
 		}
 	}
 }

@@ -120,7 +120,7 @@ func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 			w.setDialResult(0, err)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if got := w.advanceUntilLivenessState(Unreachable); (got == livenessTickInterval) != unreachable {
-				t.Errorf("%v: silent after %v", err, got)
+				t.Errorf("dial error %v: waited %v for the state, want unreachable = %v", err, got, unreachable)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 		w.setDialResult(time.Hour, nil)
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
 			time.Since(w.startTime) != 1250*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(w.startTime), err)
+			t.Errorf("Connect() = %v after %v, want ErrHostUnreachable after 1.25s", err, time.Since(w.startTime))
 		}
 		time.Sleep(13850 * time.Millisecond)
 		synctest.Wait()
@@ -193,7 +193,7 @@ func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 		w.manager.livenessChecker.mu.Unlock()
 		time.Sleep(time.Second)
 		if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s 12.25s 15.25s" {
-			t.Errorf("dialled at %s", dialed)
+			t.Errorf("dial times = dialled at %s, want 0s 1.25s 12.25s 15.25s", dialed)
 		}
 	})
 }
@@ -206,14 +206,14 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
-			t.Errorf("at first: %v", err)
+			t.Errorf("first Connect() = at first: %v, want ErrHostUnreachable", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
 			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
 			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
-			t.Errorf("then: %v", err)
+			t.Errorf("second Connect() failed: then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
 		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
@@ -249,7 +249,7 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 			w.advanceUntilLivenessState(Unreachable)
 			if _, err := w.hostUnderTest.AcquireStream(context.Background(), message.HTTP11,
 				nil); !errors.Is(err, ErrHostUnreachable) {
-				t.Errorf("max_connections %d: %v", limit, err)
+				t.Errorf("max_connections %d: AcquireStream() = %v, want ErrHostUnreachable", limit, err)
 			}
 			if time.Sleep(5 * time.Second); w.hostUnderTest.Liveness() != Unreachable ||
 				w.hostUnderTest.Stats.ConnectActive.Load() != 1 {
@@ -326,7 +326,7 @@ func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 				true:  1250 * time.Millisecond,
 				false: time.Minute,
 			}[c.unresponsive] {
-				t.Errorf("%+v: mute after %v", c, took)
+				t.Errorf("%+v: waited %v for the state, want unresponsive after 1.25s = %v", c, took, c.unresponsive)
 			}
 		})
 	}
@@ -395,7 +395,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 			}
 		}
 		if got := fmt.Sprint(took); got != "[1.25s 2s 4s 5s 5s]" {
-			t.Errorf("mute after %s", got)
+			t.Errorf("times until unresponsive = mute after %s, want [1.25s 2s 4s 5s 5s]", got)
 		}
 	})
 }

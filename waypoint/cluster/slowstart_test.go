@@ -44,7 +44,7 @@ func TestSlowStartWhenAllHostsAreNew(t *testing.T) {
 		LB: compiled.LBConfig{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
 	for k, s := range measurePickDistribution(t, c, 9000) {
 		if !approxEqual(s, 1.0/3) {
-			t.Errorf("%s gets %.2f", k, s)
+			t.Errorf("share of %s = %.2f, want a third", k, s)
 		}
 	}
 }

@@ -8,7 +8,7 @@ func TestTrackerDetectsTooManyStreamResets(t *testing.T) {
 		t.Error("as many as allowed")
 	}
 	if w.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 500) {
-		t.Error("many completed")
+		t.Error("the reset limit was reached despite completed streams, want them credited")
 	}
 	// As on the peer, earlier completions reduce the debt only to zero.
 	if w.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn, 500) {

@@ -25,7 +25,7 @@ func TestAddressTableLookup(t *testing.T) {
 	} {
 		m := r.Lookup(netip.MustParseAddr(addr))
 		if m == nil || m.AnyPort.Chain.Name != want {
-			t.Errorf("%s: %+v, want %s", addr, m, want)
+			t.Errorf("Lookup(%s) = %+v, want %s", addr, m, want)
 		}
 	}
 	if m := r.Lookup(netip.MustParseAddr("192.0.2.1")); m != nil {
@@ -69,7 +69,7 @@ func TestInternalListenerLookup(t *testing.T) {
 			}
 		}
 		if got != c.want {
-			t.Errorf("%s %s %d: %q, want %q", c.authority, c.local, c.protocol, got, c.want)
+			t.Errorf("Lookup(%s, %s, %d) = %q, want %q", c.authority, c.local, c.protocol, got, c.want)
 		}
 	}
 	if d.Lookup("svc.other:80", netip.AddrPort{}) != nil {
@@ -77,7 +77,7 @@ func TestInternalListenerLookup(t *testing.T) {
 	}
 	for port, want := range map[uint16]bool{79: true, 80: false, 81: true, 443: false, 444: true} {
 		if d.InspectsHTTP(port) != want {
-			t.Errorf("port %d: inspected %v", port, !want)
+			t.Errorf("InspectsHTTP(%d) = %v, want %v", port, !want, want)
 		}
 	}
 }

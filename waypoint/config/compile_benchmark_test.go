@@ -37,7 +37,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 		}
 	}
 	if err != nil || chain == nil {
-		tb.Fatal("no chain", err)
+		tb.Fatalf("the sample listener has no filter chain to copy (error: %v)", err)
 	}
 	ips := &matcherv3.IPMatcher{}
 	custom := rest.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
@@ -119,10 +119,11 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 func TestGeneratedLargeConfigCompiles(t *testing.T) {
 	p, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
 	if len(rep.FailClosedResources) > 0 || len(p.Clusters) < 300 {
-		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.FailClosedResources)
+		t.Errorf("compiled %d clusters with fail-closed resources %v, want at least 300 and none",
+			len(p.Clusters), rep.FailClosedResources)
 	}
 	if m := chainsByName(p); len(m) != 300 {
-		t.Errorf("%d chains", len(m))
+		t.Errorf("compiled %d chains chains, want 300", len(m))
 	}
 }
 

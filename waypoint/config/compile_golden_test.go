@@ -23,7 +23,7 @@ import (
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, f := range files {
 		t.Run(filepath.Base(f), func(t *testing.T) { runFixture(t, f) })

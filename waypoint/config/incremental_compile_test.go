@@ -204,10 +204,10 @@ func TestCompilerListsResourcesToSubscribeTo(t *testing.T) {
 	c := New(fakeOptions())
 	c.Compile(loadSampleResources(t))
 	if n := c.EDSNames(); len(n) != 5 {
-		t.Errorf("EDS names %v", n)
+		t.Errorf("EDSNames() = EDS names %v, want five", n)
 	}
 	if n := c.SecretNames(); !slices.Equal(n, []SecretRef{{"ROOTCA", false}, {"default", false}}) {
-		t.Errorf("secrets %v", n)
+		t.Errorf("SecretNames() = secrets %v, want ROOTCA and default", n)
 	}
 	if len(c.ECDSNames())+len(c.RDSNames()) != 0 {
 		t.Error("the compiler subscribes to ECDS or RDS names, want none for the sample")

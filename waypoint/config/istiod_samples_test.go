@@ -9,7 +9,7 @@ import (
 func TestIstiodSamplesAreFullySupported(t *testing.T) {
 	p, rep := New(fakeOptions()).Compile(loadSampleResources(t))
 	for _, r := range rep.FailClosedResources {
-		t.Errorf("refused: %s: %s", r.KindAndName, r.Reason)
+		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 	for _, e := range rep.UnsupportedFields {
 		if e.Class > xdsfields.IgnoredWithoutEffect {
@@ -18,10 +18,10 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 		}
 	}
 	for _, n := range rep.Notes {
-		t.Errorf("note: %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about note: %s: %s", n.ResourceKindAndName, n.Text)
 	}
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
-		t.Fatalf("listeners: %+v", p.Listeners)
+		t.Fatalf("listeners = listeners: %+v, want only connect_terminate, with TLS", p.Listeners)
 	}
 	t.Logf("%d honoured, %d inert", rep.FieldCountBySupportLevel[xdsfields.Supported],
 		rep.FieldCountBySupportLevel[xdsfields.IgnoredWithoutEffect])

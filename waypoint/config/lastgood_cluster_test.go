@@ -27,7 +27,8 @@ func requireLastGoodVersionInUse(t *testing.T, r *UnsupportedConfigReport) Unapp
 	t.Helper()
 	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion ||
 		r.UnappliedResources[0].Reason == "" {
-		t.Fatalf("behind: %+v", r.UnappliedResources)
+		t.Fatalf("unapplied resources = behind: %+v, want one that serves its last good version, with a reason",
+			r.UnappliedResources)
 	}
 	return r.UnappliedResources[0]
 }
@@ -237,7 +238,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		}
 		setClientCertificate(t, res, "missing")
 		if got := firstEndpointTLSSecretNames(push()); got != nil {
-			t.Errorf("at once: %v", got)
+			t.Errorf("secrets in use right after the push = at once: %v, want none", got)
 		}
 		wait := time.Until(c.NextWarmingDeadline())
 		time.Sleep(wait / 2)
@@ -249,7 +250,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		if p := c.CompileIncrementally(res,
 			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
-			t.Errorf("after %v: %v", wait, firstEndpointTLSSecretNames(p))
+			t.Errorf(`secrets in use after %v = %v, want "missing too" after %v`,
+				wait, firstEndpointTLSSecretNames(p), secretWaitTimeout)
 		}
 		if !c.NextWarmingDeadline().IsZero() {
 			t.Error("NextWarmingDeadline() is set, want zero")
@@ -276,7 +278,8 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	p, report := c.Compile(res)
 	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"there"}) ||
 		p.Clusters[helloworldClusterName].ConfigErr != nil {
-		t.Errorf("%v, refused %v", firstEndpointTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
+		t.Errorf(`secrets in use = %v with ConfigErr %v, want "there" and no error`,
+			firstEndpointTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
 	}
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{

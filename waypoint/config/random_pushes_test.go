@@ -82,7 +82,8 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			freshCompiler := New(fakeOptions())
 			p2, rep2 := freshCompiler.Compile(fresh)
 			if got, want := dumpConfig(p)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
-				t.Fatalf("seed %d, after %v:\n%s%s", seed, trail, firstDifference(want, got), "")
+				t.Fatalf("seed %d, after %v: the config differs from a freshly compiled one:\n%s",
+					seed, trail, firstDifference(want, got))
 			}
 			older[p] = dumpConfig(p)
 			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) ||

@@ -97,7 +97,7 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 		slices.Sort(got)
 		text := strings.Join(got, "|")
 		if want, open := strings.CutSuffix(tc.want, "*"); text != want && (!open || !strings.HasPrefix(text, want)) {
-			t.Errorf("%s\n got %s\nwant %s", tc.in, text, tc.want)
+			t.Errorf("problems of %s\n got %s\nwant %s", tc.in, text, tc.want)
 		}
 	}
 }

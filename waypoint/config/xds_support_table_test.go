@@ -179,7 +179,7 @@ func TestUnsupportedTunnelHeaderIsReported(t *testing.T) {
 			}
 		}
 		if got != want {
-			t.Errorf("%s: %v, want %v", value, got, want)
+			t.Errorf("class of %s = %v, want %v", value, got, want)
 		}
 	}
 }

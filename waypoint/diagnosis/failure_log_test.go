@@ -59,7 +59,8 @@ func TestClientInputIsSanitized(t *testing.T) {
 	})
 	line = strings.TrimSuffix(line, "\n")
 	if strings.ContainsAny(line, "\n\r\x1b\x00\u202e") || strings.Contains(line, "secret") || len(line) > 1500 {
-		t.Errorf("%d bytes: %q", len(line), line)
+		t.Errorf("log line = %q (%d bytes), want at most 1500 bytes without control characters or secrets",
+			line, len(line))
 	}
 	if !strings.Contains(line, "no valid key: keys[0]; keys[1] ") {
 		t.Errorf(`log line = %q, want it to contain "no valid key: keys[0]; keys[1] "`, line)

@@ -110,7 +110,7 @@ func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}
 		if got, want := c.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("diagnosed rule = %q, want %q", got, want)
 		}
 	}
 }

@@ -137,7 +137,7 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 		}
 		recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {
-			t.Errorf("%d kinds", n)
+			t.Errorf("the log tracks %d kinds reasons, want %v", n, maxReasonsPerCause+2)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()

@@ -68,8 +68,8 @@ func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 		for range 2 {
 			if err := p.applyNewFiltersToBuffer(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
-				t.Errorf("%s became %s, with%s; %v", abbreviateRepeatedChars(body),
-					abbreviateRepeatedChars(string(p.buffered)),
+				t.Errorf("filtering %s = %s with trailers%s (error: %v), want upper case and one trailer",
+					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(p.buffered)),
 					formatHeaderFields(p.trailer), err)
 			}
 		}

@@ -79,7 +79,7 @@ func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 	runtime.KeepAlive(held) // collectable after this point
 	for end := time.Now().Add(10 * time.Second); len(x.liveExchanges()) > 0; runtime.GC() {
 		if time.Now().After(end) {
-			t.Fatalf("%d are kept", len(x.liveExchanges()))
+			t.Fatalf("%d are kept exchanges are still alive, want them collected", len(x.liveExchanges()))
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestLocalReplyWithErrorStatusCountsAsFailure(t *testing.T) {
 		e := &exchange{requestState: requestState{phase: phaseComplete}}
 		e.recordFailureIfErrorReply(&c.reply)
 		if e.hasFailed() != c.failed {
-			t.Errorf("%+v: failed is %v", c.reply, e.hasFailed())
+			t.Errorf("reply %+v: hasFailed() = %v, want %v", c.reply, e.hasFailed(), c.failed)
 		}
 	}
 }

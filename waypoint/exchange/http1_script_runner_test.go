@@ -78,7 +78,7 @@ func TestScriptedHTTP1Connections(t *testing.T) { runScriptFiles(t, "testdata/*.
 func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
-		t.Fatal("no scenarios", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -93,7 +93,7 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 			t.Run(strings.TrimSpace(s[1:strings.IndexByte(s, '\n')]), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { sections[i] = play(t, s) })
 				if sections[i] != s && !golden.Updating() {
-					t.Errorf("%s: want\n%s\ngot\n%s", file, s, sections[i])
+					t.Errorf("script output differs from %s:\n%s\nwant:\n%s", file, sections[i], s)
 				}
 			})
 		}

@@ -68,7 +68,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				}
 			}
 			if s, ok := r.FilterState.Plain("who"); s != "me" || !ok {
-				t.Errorf("filter state %q", s)
+				t.Errorf(`filter state "who" = filter state %q, want "me"`, s)
 			}
 			if _, ok := r.FilterState.Field("who", "a"); ok {
 				t.Error("a text has no fields")
@@ -98,7 +98,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 		w.endpointScript = []string{"200 hello"}
 		w.sendRequests([]string{"POST /a x-a:1 x-a:2"})
 		if seen != 1 {
-			t.Errorf("%d records", seen)
+			t.Errorf("got %d records records, want 1", seen)
 		}
 
 		// A request that is rejected before routing has no route, cluster or
@@ -111,7 +111,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				telemetry.MetadataUpstreamHost,
 			} {
 				if v := r.Metadata.Lookup(source, "mine", nil); v != nil {
-					t.Errorf("metadata %v", v)
+					t.Errorf(`metadata "mine" = metadata %v, want nil`, v)
 				}
 			}
 		})}
@@ -144,7 +144,7 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 			})
 		})
 		if got := strings.TrimSpace(status + " " + strings.TrimPrefix(details, "via_upstream")); got != c.want {
-			t.Errorf("%s %q %q: %s, want %s", c.method, c.authority, c.path, got, c.want)
+			t.Errorf("%s %q %q: response = %s, want %s", c.method, c.authority, c.path, got, c.want)
 		}
 	}
 }

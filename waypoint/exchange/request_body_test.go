@@ -124,7 +124,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
 	up := &writeRecordingUpstream{writeErr: io.ErrClosedPipe}
 	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
-		t.Errorf("error %v after %q", err, up.String())
+		t.Errorf("send() = %v after %q, want ErrClosedPipe and nothing sent", err, up.String())
 	}
 }
 
@@ -157,7 +157,7 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		e.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.req.Fields)
 		first, _ := sendBody(t, e)
 		if got := e.body.holdForRetry(); got != c.want {
-			t.Errorf("%+v: replayable = %t", c, got)
+			t.Errorf("%+v: holdForRetry() = %t, want %v", c, got, c.want)
 		} else if got {
 			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
 				t.Errorf("%+v: the retry sent %s after %s", c, second, first)

@@ -19,7 +19,7 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		}
 		if r.responseCodeDetails == "" || r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError ||
 			r.responseCodeDetails == "{}" && r.replyBody == "" {
-			t.Errorf("ending %d: %+v", k, r)
+			t.Errorf("end reason %d = %+v, want details, and a cause for an error status", k, r)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}
 		if e.waitForRetry(&c.f) {
-			t.Errorf("%s %s: twice", c.method, c.name)
+			t.Errorf("%s %s: second waitForRetry() = true, want false", c.method, c.name)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestEffectiveTimeouts(t *testing.T) {
 		}
 		total, perTry := e.effectiveTimeouts(&c.f)
 		if total != c.total || perTry != c.perTry {
-			t.Errorf("%s: %v %v, want %v %v", c.name, total, perTry, c.total, c.perTry)
+			t.Errorf("%s: effectiveTimeouts() = %v %v, want %v %v", c.name, total, perTry, c.total, c.perTry)
 		}
 		for _, name := range []string{"x-envoy-upstream-rq-timeout-ms", "x-envoy-upstream-rq-per-try-timeout-ms"} {
 			if _, ok := e.req.Get(name); ok {
@@ -186,7 +186,7 @@ func TestEffectiveTimeouts(t *testing.T) {
 		}
 	}
 	if got, ok := parseGRPCTimeout("99999999H"); !ok || got <= 0 {
-		t.Errorf("the longest: %v %v", got, ok)
+		t.Errorf(`parseGRPCTimeout("99999999H") = the longest: %v %v, want a positive duration`, got, ok)
 	}
 	for _, in := range []string{"", "1", "S", "123456789S", "-1S", "1x", "+1S"} {
 		if _, ok := parseGRPCTimeout(in); ok {
@@ -234,7 +234,7 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 		s := &retryState{}
 		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3},
 			new(parseHeaderFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
-			t.Errorf("%s: %d retries", text, s.maxRetries)
+			t.Errorf("x-envoy-max-retries %s: maxRetries = %d, want %v", text, s.maxRetries, want)
 		}
 	}
 }

@@ -13,6 +13,6 @@ func TestReceivedHeaderSize(t *testing.T) {
 	h := &message.Head{Method: "GET", Path: "/", Authority: "a"}
 	h.Fields.Append("b", "c")
 	if all, fields := receivedHeaderSize(h, message.HTTP11); all != 33 || fields != 13 {
-		t.Errorf("%d bytes, fields %d", all, fields)
+		t.Errorf("receivedHeaderSize() = %d, %d, want 33, 13", all, fields)
 	}
 }

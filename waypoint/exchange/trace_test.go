@@ -138,7 +138,7 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 				t.Errorf("a filter's question is in trace %q", got)
 			}
 			if got := strings.Join(spans(), " "); got != c.span {
-				t.Errorf("%s: spans %q", c.request, got)
+				t.Errorf("%s: spans = %q, want %q", c.request, got, c.span)
 			}
 			checkExchangeCleared(t, e)
 		})

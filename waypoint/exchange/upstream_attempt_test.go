@@ -36,7 +36,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 	a := &attempt{}
 	a.onDownstreamReset(&message.ResetError{})
 	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
-		t.Errorf("error %v", err)
+		t.Errorf("dial() = error %v, want context.Canceled", err)
 	}
 }
 
@@ -49,7 +49,8 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
 		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
 		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.requestDuration() == 0 {
-			t.Errorf("upgrade %q: %s, %+v", upgrade, up.String(), f)
+			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
+				upgrade, up.String(), f)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	}
 	m.Reset()
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
-		t.Errorf("after Reset: %v", m.NamespaceAsStruct("a"))
+		t.Errorf("metadata after Reset = after Reset: %v, want none", m.NamespaceAsStruct("a"))
 	}
 	for i := range 2 * maxMetadataCapacityToReuse {
 		m.SetString(strconv.Itoa(i), "k", "v")
@@ -164,7 +164,7 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	start := time.Now()
 	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(p)
 	if took := time.Since(start); took < 30*time.Millisecond {
-		t.Errorf("held for %v", took)
+		t.Errorf("the connection was held for held for %v, want at least 30ms", took)
 	}
 	if p.onReset != nil {
 		t.Error("the reset callback is still registered, want it removed")

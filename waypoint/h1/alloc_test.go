@@ -80,7 +80,7 @@ func (l *proxyBenchmark) runExchange(t testing.TB) {
 	}
 	fail(s.CloseWrite(nil))
 	if !l.server.FinishRequest() || !l.client.Reusable() {
-		t.Fatal("not kept")
+		t.Fatal("the connection is not reusable after the exchange, want it kept")
 	}
 }
 

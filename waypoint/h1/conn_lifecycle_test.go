@@ -103,7 +103,8 @@ func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 		ended := startServer(local, Options{}, respondOK)
 		_, _ = io.WriteString(peer, in)
 		if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); resp.StatusCode != status || !resp.Close {
-			t.Errorf("%q: %d, close %v", in, resp.StatusCode, resp.Close)
+			t.Errorf("request %q: status = %d with close = %v, want %v and a close",
+				in, resp.StatusCode, resp.Close, status)
 		}
 		_ = peer.Close()
 		if err := waitForServer(t, ended); err != nil {
@@ -185,7 +186,7 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 	sc.CloseAfterNextResponse()
 	respondOK(s, h, true)
 	if sc.FinishRequest() {
-		t.Error("kept")
+		t.Error("FinishRequest() = true, want the connection closed")
 	}
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); !resp.Close {
 		t.Error("no Connection: close")
@@ -254,10 +255,10 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 			t.Errorf("request headers, end = %v, %v, want a websocket upgrade with the stream open", h, end)
 		}
 		if v, _ := h.Get("upgrade"); v != h.Upgrade {
-			t.Errorf("upgrade: %q", v)
+			t.Errorf("upgrade header = upgrade: %q, want %q", v, h.Upgrade)
 		}
 		if v, _ := h.Get("connection"); !strings.EqualFold(v, "upgrade") {
-			t.Errorf("connection: %q", v)
+			t.Errorf(`connection header = connection: %q, want "upgrade"`, v)
 		}
 		u := up.NewStream()
 		if err := u.WriteHead(h, false); err != nil {
@@ -334,7 +335,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	})
 	local.simulateReset(resetErr)
 	if calls != 1 {
-		t.Error(calls, "calls")
+		t.Errorf("the reset callback ran %v times, want 1", calls)
 	}
 	s.OnReset(func(*message.ResetError) { calls++ })
 	if calls != 2 {
@@ -342,10 +343,10 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	}
 	_ = local.TCPConn.Close()
 	if _, err = s.Read(make([]byte, 1)); !errors.Is(err, resetErr) {
-		t.Error("Read:", err)
+		t.Errorf("Read() error = %v, want %v", err, resetErr)
 	}
 	if sc.FinishRequest() {
-		t.Error("kept")
+		t.Error("FinishRequest() = true, want the connection closed")
 	}
 
 	// A local reset does not trigger the callback.
@@ -448,7 +449,8 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 		t.Fatal("partial headers were reported as ready, want not ready")
 	}
 	if !c.HasPartialHeaders() || c.currentStream.reader.buf != nil {
-		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.currentStream.reader.buf)
+		t.Errorf("HasPartialHeaders() = %v with buffer %v, want true and no buffer",
+			c.HasPartialHeaders(), c.currentStream.reader.buf)
 	}
 	if !c.ReadMoreHeaderBytes() || !c.HeadersReady() {
 		t.Fatal("complete headers were not reported as ready")
@@ -459,7 +461,7 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	}
 	var h message.Head
 	if end, err := s.ReadHead(&h); err != nil || !end || h.Authority != "a" {
-		t.Errorf("%+v, end %v, %v", h, end, err)
+		t.Errorf("ReadHead() = %v, %v with headers %+v, want a complete request for host a", end, err, h)
 	}
 }
 

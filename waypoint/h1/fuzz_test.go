@@ -154,17 +154,17 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			}
 			r, err := http.ReadRequest(stdReader)
 			if err != nil {
-				t.Fatalf("Go refuses: %v\n%q", err, in)
+				t.Fatalf("net/http rejects input that h1 accepts: Go refuses: %v\n%q", err, in)
 			}
 			if r.Method != h.Method || r.Host != h.Authority {
-				t.Fatalf("%s %s, Go %s %s\n%q", h.Method, h.Authority, r.Method, r.Host, in)
+				t.Fatalf("request = %s %s, want net/http's %s %s\n%q", h.Method, h.Authority, r.Method, r.Host, in)
 			}
 			for _, fd := range h.Fields.All() {
 				if fd.Name == "te" || fd.Name == "trailer" {
 					continue
 				}
 				if !slices.Contains(r.Header.Values(fd.Name), fd.Value) {
-					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
+					t.Fatalf("header %s = %q, want one of net/http's %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
 			body, err := io.ReadAll(withBufferedLenAssertions(s))
@@ -175,10 +175,10 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					// drops.
 					return
 				}
-				t.Fatalf("body %q, Go %q, %v\n%q", body, want, wantErr, in)
+				t.Fatalf("body = %q, want an error like net/http's (%q, %v)\n%q", body, want, wantErr, in)
 			}
 			if err == nil && !bytes.Equal(body, want) {
-				t.Fatalf("body %q, Go %q\n%q", body, want, in)
+				t.Fatalf("body = %q, want net/http's %q\n%q", body, want, in)
 			}
 			if err != nil {
 				return
@@ -227,7 +227,7 @@ func FuzzResponses(f *testing.F) {
 		h, body, err := parse(0)
 		h2, body2, err2 := parse(3)
 		if (err == nil) != (err2 == nil) || h.Status != h2.Status && err == nil || body != body2 {
-			t.Fatalf("%v %q %v, in pieces %v %q %v", h, body, err, h2, body2, err2)
+			t.Fatalf("response read in pieces = %v %q %v, want %v %q %v", h2, body2, err2, h, body, err)
 		}
 		var r *message.ResetError
 		if err != nil && message.AsMalformed(err) == nil && !errors.As(err, &r) {
@@ -243,7 +243,7 @@ func FuzzResponses(f *testing.F) {
 		for {
 			resp, err := http.ReadResponse(br, &http.Request{Method: "GET"})
 			if err != nil {
-				t.Fatalf("Go refuses: %v\n%q", err, in)
+				t.Fatalf("net/http rejects input that h1 accepts: Go refuses: %v\n%q", err, in)
 			}
 			if resp.StatusCode < 200 {
 				continue
@@ -252,7 +252,8 @@ func FuzzResponses(f *testing.F) {
 			_ = resp.Body.Close()
 			if resp.StatusCode != h.Status || string(got) != body ||
 				err != nil && !strings.Contains(err.Error(), "trailer") {
-				t.Fatalf("%d %q, Go %d %q %v\n%q", h.Status, body, resp.StatusCode, got, err, in)
+				t.Fatalf("response = %d %q, want net/http's %d %q %v\n%q",
+					h.Status, body, resp.StatusCode, got, err, in)
 			}
 			return
 		}
@@ -286,7 +287,7 @@ func FuzzChunks(f *testing.F) {
 						return out, d.state, false
 					}
 					if d.remainingChunkBytes < 0 {
-						t.Fatal("negative chunk")
+						t.Fatalf("remainingChunkBytes = %v, want at least 0", d.remainingChunkBytes)
 					}
 					out, chunk = append(out, data...), left
 				}
@@ -296,7 +297,7 @@ func FuzzChunks(f *testing.F) {
 		a, sa, ba := decode(len(in) + 1)
 		b, sb, bb := decode(int(step)%32 + 1)
 		if !bytes.Equal(a, b) || ba != bb || !ba && sa != sb {
-			t.Fatalf("%q %v %v, in pieces %q %v %v", a, sa, ba, b, sb, bb)
+			t.Fatalf("decoded in pieces = %q %v %v, want %q %v %v", b, sb, bb, a, sa, ba)
 		}
 	})
 }

@@ -86,7 +86,7 @@ func TestParseRequestHeaders(t *testing.T) {
 		get + "Upgrade: a|Upgrade: b|Connection: te|A:": "a / a=",
 	} {
 		if got := describeRequest(t, head); got != want {
-			t.Errorf("%q: %q, want %q", head, got, want)
+			t.Errorf("parsing %q = %q, want %q", head, got, want)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func TestArenaStringsAreImmutable(t *testing.T) {
 	}
 	for i := range got {
 		if got[i] != want[i] {
-			t.Fatalf("text %d is %q", i, got[i])
+			t.Fatalf("string %d = %q, want %q", i, got[i], want[i])
 		}
 	}
 }

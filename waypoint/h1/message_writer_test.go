@@ -165,7 +165,7 @@ func TestRequestWireFormat(t *testing.T) {
 				}
 			}
 			if got := string(wire.writtenOutput); got != c.want {
-				t.Errorf("%q, want\n%q", got, c.want)
+				t.Errorf("wrote %q, want\n%q", got, c.want)
 			}
 		})
 	}
@@ -233,7 +233,8 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	}
 	wire, sc, s := start()
 	if _, err := s.Write([]byte("too long")); !errors.Is(err, errBodyTooLong) || !wire.wasReset || sc.FinishRequest() {
-		t.Error("too long:", err, wire.wasReset)
+		t.Errorf("Write() past Content-Length = %v with reset = %v, want errBodyTooLong and a reset",
+			err, wire.wasReset)
 	}
 	if _, err := s.Write([]byte("x")); err == nil {
 		t.Error("write after the error succeeded")
@@ -243,7 +244,8 @@ func TestContentLengthIsEnforced(t *testing.T) {
 		t.Error(err)
 	}
 	if err := s.CloseWrite(nil); !errors.Is(err, errBodyTooShort) || !wire.wasReset || sc.FinishRequest() {
-		t.Error("too short:", err, wire.wasReset)
+		t.Errorf("CloseWrite() before Content-Length = %v with reset = %v, want errBodyTooShort and a reset",
+			err, wire.wasReset)
 	}
 	wire, sc, _ = start()
 	if sc.FinishRequest() || !wire.wasReset {
@@ -272,7 +274,8 @@ func TestLargeWritesAreNotCopied(t *testing.T) {
 	}
 	want := "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1001\r\n" + big + "\r\n0\r\n\r\n"
 	if string(wire.writtenOutput) != want || wire.writeCount != 4 {
-		t.Errorf("%d writes, %d bytes", wire.writeCount, len(wire.writtenOutput))
+		t.Errorf("got %d writes, %d bytes, want 4 writes and %v bytes",
+			wire.writeCount, len(wire.writtenOutput), len(want))
 	}
 }
 

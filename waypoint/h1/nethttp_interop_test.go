@@ -170,13 +170,13 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 		if saw := resp.Header.Get("X-Saw"); saw != fmt.Sprintf("%s service.ns:80 %s %d", method, path, size) {
-			t.Error(method, path, "saw", saw)
+			t.Errorf("%v %v: the server received %v, want the same request with %v bytes", method, path, saw, size)
 		}
 		if saw := resp.Header.Get("X-Trailer-Saw"); saw != "" {
 			t.Error("request trailers have passed:", saw)
 		}
 		if method != "HEAD" && path != "/empty" && !bytes.Equal(got, payload[:size]) {
-			t.Errorf("%s %s: %d bytes of %d", method, path, len(got), size)
+			t.Errorf("%s %s: the body has %d bytes or differs, want the %d bytes sent", method, path, len(got), size)
 		}
 		if done := resp.Trailer.Get("X-Done"); done != "" {
 			t.Error("response trailers have passed:", done)

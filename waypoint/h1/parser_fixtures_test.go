@@ -24,7 +24,7 @@ import (
 func TestParserFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runFixtureFile(t, file) })
@@ -55,7 +55,7 @@ func runFixtureFile(t *testing.T, file string) {
 		}
 		parts[i+1] = body + "\n----\n" + got
 		if want = strings.TrimRight(want, "\n"); !golden.Updating() && want != strings.TrimRight(got, "\n") {
-			t.Errorf("%s: got\n%s\nwant\n%s", title, got, want)
+			t.Errorf("%s: parser output:\n%s\nwant\n%s", title, got, want)
 		}
 	}
 	if golden.Updating() {

@@ -72,7 +72,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if s, err = sc.WaitForNextRequest(); err != nil {
 		t.Fatal(err)
 	}
-	s.OnReset(func(e *message.ResetError) { t.Errorf("reset: %v", e) })
+	s.OnReset(func(e *message.ResetError) { t.Errorf("unexpected reset: reset: %v", e) })
 	if _, err := s.ReadHead(&h); err != nil || h.Path != "/second" {
 		t.Fatalf("ReadHead() = path head of %q, %v, want /second", h.Path, err)
 	}

@@ -26,7 +26,7 @@ func checkStatus(t testing.TB, name string, err error, status int, details strin
 	if status == 0 && err == nil || m != nil && m.Status == status && m.Details == details {
 		return
 	}
-	t.Errorf("%s: %v (%+v), want %d %s", name, err, m, status, details)
+	t.Errorf("%s: error = %v (%+v), want %d %s", name, err, m, status, details)
 }
 
 func TestRequestHeaderLimits(t *testing.T) {

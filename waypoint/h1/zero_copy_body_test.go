@@ -109,7 +109,7 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 			}
 			got, err := io.ReadAll(struct{ io.Reader }{again})
 			if err != nil || !bytes.Equal(got, body) {
-				t.Errorf("%d bytes, %v", len(got), err)
+				t.Errorf("ReadAll() = %d bytes, %v, want the %v bytes sent", len(got), err, len(body))
 			}
 		})
 	}

@@ -116,7 +116,7 @@ func BenchmarkTunnels(b *testing.B) {
 				request, response := make([]byte, requestSize), make([]byte, responseSize)
 				for next() {
 					if _, err := s.Write(request); err != nil || !readFull(s, response) {
-						b.Error("lost")
+						b.Error("the round trip through the tunnel failed")
 						return
 					}
 				}

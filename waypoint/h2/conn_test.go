@@ -137,7 +137,8 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	waiting := len(c.writer.buf.b)
 	c.writer.mu.Unlock()
 	if waiting > maxPendingOutput+2*maxSendFrameSize {
-		t.Errorf("%d bytes wait", waiting)
+		t.Errorf("%d bytes wait bytes of output are pending, want at most %v",
+			waiting, maxPendingOutput+2*maxSendFrameSize)
 	}
 	// A flood of PINGs whose acknowledgments are not read closes the
 	// connection.
@@ -147,7 +148,7 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 		}
 	}
 	if err := waitDone(t, c); err == nil {
-		t.Error("not closed")
+		t.Error("the connection ended without an error, want one")
 	}
 }
 
@@ -218,7 +219,7 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 			if got += len(f.Data()); got == defaultWindow { // the connection window is used up
 				c.writer.mu.Lock()
 				if c.writer.connSendWindow != 0 {
-					t.Errorf("window %d", c.writer.connSendWindow)
+					t.Errorf("connection send window = window %d, want 0", c.writer.connSendWindow)
 				}
 				c.writer.mu.Unlock()
 				for id := uint32(2*streams + 1); id < 2*streams+9; id += 2 {
@@ -430,7 +431,7 @@ func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	}
 	all.Wait()
 	if n := server.Stats().StreamsRefused; n != 0 {
-		t.Errorf("%d streams refused", n)
+		t.Errorf("StreamsRefused = %d streams refused, want 0", n)
 	}
 }
 
@@ -453,7 +454,7 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 			t.Errorf("OnReset() reported %v, want %v", got, e)
 		}
 	case <-time.After(5 * time.Second):
-		t.Error("not called")
+		t.Error("the reset callback did not run within 5s")
 	}
 	s.Reset(message.Cancel) // idempotent
 	if n := client.Stats().ResetsSent; n != 0 {
@@ -524,7 +525,7 @@ func TestHTTP2WorksInsideConnectTunnel(t *testing.T) {
 				t.Error(err)
 			}
 			if n, got := readChecksum(t, s); n != 1<<20 || got != want {
-				t.Errorf("%d bytes, %x", n, got)
+				t.Errorf("read %d bytes with checksum %x, want 1 MiB and the sender's checksum", n, got)
 			}
 		})
 	}

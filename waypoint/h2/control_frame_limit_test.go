@@ -10,7 +10,7 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 	c.writer.dataFramesSent.Add(1000)
 	for i := range 1000*controlFrameQuotaPerDataFrame + 10 {
 		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
-			t.Fatalf("frame %d: %v", i, err)
+			t.Fatalf("rateLimitControlFrames() for frame %d failed: %v", i, err)
 		}
 	}
 	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {

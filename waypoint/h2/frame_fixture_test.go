@@ -42,7 +42,7 @@ import (
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -162,7 +162,7 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 		first := make([]byte, len(http2.ClientPreface))
 		go func() { _ = f.conn.Serve() }()
 		if _, err := io.ReadFull(theirs, first); err != nil || string(first) != http2.ClientPreface {
-			t.Fatal("preface", err)
+			t.Fatalf("read %q, %v, want the client preface", first, err)
 		}
 	}
 	if role == "server" {

@@ -73,7 +73,7 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 		t.Error("the next request:", h.Status, err)
 	}
 	if err := <-serverDone; err != nil {
-		t.Error("the server:", err)
+		t.Errorf("the server failed: %v", err)
 	}
 }
 

@@ -196,7 +196,7 @@ func FuzzFrameHeader(f *testing.F) {
 		again := appendFrameHeader(nil, h.length, h.typ, h.flags, h.streamID)
 		b[5] &= 0x7f // the reserved bit
 		if !bytes.Equal(again, b[:frameHeaderLen]) {
-			t.Errorf("%x became %x", b[:frameHeaderLen], again)
+			t.Errorf("encoded header = %x, want the parsed %x", again, b[:frameHeaderLen])
 		}
 	})
 }

@@ -205,7 +205,7 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		t.Fatalf(`ReadAll() = %q, %v, want "gone" followed by trailers`, body, err)
 	}
 	if v, _ := s.Trailer().Get("x-sum"); v != "4" {
-		t.Errorf("trailer %q", v)
+		t.Errorf(`x-sum trailer = trailer %q, want "4"`, v)
 	}
 }
 
@@ -286,7 +286,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 				t.Error(err)
 			}
 			if n, got := readChecksum(t, s); n != 1<<20 || got != want {
-				t.Errorf("%d bytes, %x", n, got)
+				t.Errorf("read %d bytes with checksum %x, want 1 MiB and the sender's checksum", n, got)
 			}
 		})
 	}
@@ -367,7 +367,7 @@ func TestGoClientIsDrained(t *testing.T) {
 		}
 		resp, err := client.Get("https://" + addr + "/")
 		if err != nil {
-			t.Fatalf("request %d: %v", i, err)
+			t.Fatalf("request %d failed: %v", i, err)
 		}
 		_ = resp.Body.Close()
 	}

@@ -60,7 +60,7 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 			testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 			select {
 			case e := <-reset:
-				t.Error("a reset:", e)
+				t.Errorf("unexpected reset: %v", e)
 			default:
 			}
 		})

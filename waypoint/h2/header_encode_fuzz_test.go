@@ -39,7 +39,7 @@ func FuzzHeads(f *testing.F) {
 					t.Fatal(err)
 				}
 				if len(got) != h.Fields.Len()+1 || got[0].Value != formatStatus(h.Status) {
-					t.Fatalf("%v, want %+v", got, h)
+					t.Fatalf("decoded fields = %v, want %+v", got, h)
 				}
 				for i, f := range h.Fields.All() {
 					if got[i+1].Name != f.Name || got[i+1].Value != f.Value {

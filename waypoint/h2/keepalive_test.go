@@ -71,7 +71,7 @@ func TestIdleConnectionCloses(t *testing.T) {
 // its request can wait indefinitely for the response.
 func TestHalfCloseIsNotACancel(t *testing.T) {
 	runWithConnPairInSynctest(t, Options{}, Options{}, func(s *Stream) {
-		s.OnReset(func(e *message.ResetError) { t.Error("reset: ", e) })
+		s.OnReset(func(e *message.ResetError) { t.Errorf("unexpected reset: %v", e) })
 		readHead(t, s)
 		if _, err := io.ReadAll(s); err != nil {
 			t.Error(err)

@@ -119,14 +119,14 @@ func TestLargeHeadersCountAgainstBudget(t *testing.T) {
 	_, err := openStream(t, client, long, true).ReadHead(&h)
 	var e *message.ResetError
 	if !errors.As(err, &e) || !e.IsRefusedStream() {
-		t.Error("the second:", err)
+		t.Errorf("second ReadHead() = %v, want REFUSED_STREAM", err)
 	}
 	upload := openStream(t, client, getRequest("/"), false)
 	if err := upload.CloseWrite(&long.Fields); err != nil { // send the large headers as trailers
 		t.Fatal(err)
 	}
 	if _, err = upload.ReadHead(&h); !errors.As(err, &e) || e.Code != message.EnhanceYourCalm {
-		t.Error("trailers:", err)
+		t.Errorf("ReadHead() after large trailers = %v, want ENHANCE_YOUR_CALM", err)
 	}
 	short := openStream(t, client, getRequest("/"), true)
 	close(respond)

@@ -23,7 +23,7 @@ func TestOptionDefaults(t *testing.T) {
 		},
 	}
 	if got := (Options{}).withDefaults(); !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, want\n%+v", got, want)
+		t.Errorf("withDefaults() = %+v, want\n%+v", got, want)
 	}
 }
 
@@ -33,7 +33,7 @@ func TestOutOfRangeSizesAreClamped(t *testing.T) {
 	} {
 		o := Options{InitialWindow: given, MaxWindow: 1, ConnWindow: given, MaxFrameSize: given}.withDefaults()
 		if got := [4]uint32{o.InitialWindow, o.MaxWindow, o.ConnWindow, o.MaxFrameSize}; got != want {
-			t.Errorf("%d: %d, want %d", given, got, want)
+			t.Errorf("sizes for %d = %d, want %d", given, got, want)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 					return last, &f.Data
 				case *http2.GoAwayFrame:
 					if f.ErrCode != http2.ErrCodeNo {
-						t.Fatalf("GOAWAY %v", f.ErrCode)
+						t.Fatalf("GOAWAY code = GOAWAY %v, want NO_ERROR", f.ErrCode)
 					}
 					if last = f.LastStreamID; last != maxStreamID {
 						return last, nil

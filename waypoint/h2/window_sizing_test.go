@@ -42,7 +42,7 @@ func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
 		var got perStreamSendLimits
 		got.updateIfConnWindowGrew(want.largestConnWindowSeen)
 		if got.updateIfConnWindowGrew(want.largestConnWindowSeen - 1); got != want {
-			t.Errorf("%+v, want\n%+v", got, want)
+			t.Errorf("limits = %+v, want\n%+v", got, want)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		s.send.initWindow(4 * mib)
 		s.send.window, s.send.bytesAssumedReadByPeer, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
 		if got := s.availableShareOfConnWindow(); got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: availableShareOfConnWindow() = %d, want %d", c.name, got, c.want)
 		}
 	}
 }
@@ -192,7 +192,7 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
 	}
 	if b.Release(1); b.HeldBytes() != 49 {
-		t.Errorf("%d are held", b.HeldBytes())
+		t.Errorf("HeldBytes() = %d are held, want 49", b.HeldBytes())
 	}
 	if b.addUnreadReceivedBytes(50); b.shouldShrinkWindows() {
 		t.Error("half is not more than half")
@@ -202,7 +202,7 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	}
 	b.reserveWindowGrowth(2)
 	if b.releaseWindowGrowth(1); b.RecvWindowGrowthBytes() != 1 {
-		t.Errorf("grown by %d", b.RecvWindowGrowthBytes())
+		t.Errorf("RecvWindowGrowthBytes() = grown by %d, want 1", b.RecvWindowGrowthBytes())
 	}
 }
 
@@ -221,7 +221,7 @@ func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 		w := recvWindow{size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read}
 		if got := w.computeTargetSizeFromBDP(c.now, rtt); got != c.want || w.throughputSampleStartNanos != c.since ||
 			w.bytesReadInCurrentSample != c.readAfter {
-			t.Errorf("%+v: wants %d, %+v", c, got, w)
+			t.Errorf("computeTargetSizeFromBDP() = %d with window %+v, want %+v", got, w, c)
 		}
 	}
 }
@@ -247,7 +247,7 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want ||
 			w.throughputSampleStartNanos != c.since ||
 			!w.hasPreviousRateSample || (w.bytesReadInCurrentSample == 0) != (c.since == c.now) {
-			t.Errorf("%+v: wants %d, %+v", c, got, w)
+			t.Errorf("targetSizeForLowRTT() = %d with window %+v, want %+v", got, w, c)
 		}
 	}
 }

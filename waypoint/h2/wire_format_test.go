@@ -36,7 +36,7 @@ func TestPseudoHeaderValidCharacters(t *testing.T) {
 		for i := range 256 {
 			one := string([]byte{byte(i)})
 			if got := c.valid(one); got != strings.Contains(c.first, one) {
-				t.Errorf("%s: %q first: %v", name, one, got)
+				t.Errorf("%s: valid with %q as the first byte = %v, want %v", name, one, got, !got)
 			}
 			if got := c.valid(c.first[:1] + one); got != strings.Contains(c.rest, one) {
 				t.Errorf("%s: valid with %q as the second byte = %v, want %v", name, one, got, !got)
@@ -92,7 +92,7 @@ func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 func TestLiteralUsesStaticNameIndex(t *testing.T) {
 	for name, want := range map[string]string{":path": "\x14\x01v", "cookie": "\x1f\x11\x01v", "x": "\x10\x01x\x01v"} {
 		if got := appendNeverIndexedLiteral(nil, name, "v"); string(got) != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
+			t.Errorf("appendNeverIndexedLiteral(%q) = %q, want %q", name, got, want)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 		k.Free()
 	}
 	if !bytes.Equal(got, text) || q.head != nil || q.tail != nil || q.popChunk(1) != nil {
-		t.Errorf("%d bytes, %v", len(got), q)
+		t.Errorf("popped %d bytes and left %v, want %v and an empty queue", len(got), q, len(text))
 	}
 }
 

@@ -364,7 +364,7 @@ func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
 		time.Sleep(time.Second)
 		late := p.newClient()
 		if used.CanOpenStream() {
-			p.t.Error("no GOAWAY")
+			p.t.Error("the used connection can still open streams, want a GOAWAY")
 		}
 		tunnels = append(tunnels, p.mustOpenTunnel(unused), p.mustOpenTunnel(late))
 		for i, want := range []time.Duration{20 * time.Second, 27 * time.Second, 28 * time.Second} {

@@ -75,7 +75,7 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 			}
 			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
 				(n == 0) != c.noWrite {
-				t.Errorf("%s: wrote %d, %v", c.name, n, err)
+				t.Errorf("%s: Write() = %d, %v, want a timeout = %v", c.name, n, err, c.noWrite)
 			}
 			if time.Sleep(time.Hour); tunnel.secondsUntilReset.Load() != c.reset {
 				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.secondsUntilReset.Load(), c.reset)
@@ -91,7 +91,7 @@ func TestTCPHalfCloseAndReset(t *testing.T) {
 		t.Errorf("below is a %T", ToNetConn(c))
 	}
 	if got := LocalAddr(c); got.String() != peer.RemoteAddr().String() || TLSState(c) != nil {
-		t.Errorf("%v, TLS %v", got, TLSState(c))
+		t.Errorf("LocalAddr() = %v with TLS state %v, want %v and nil", got, TLSState(c), peer.RemoteAddr())
 	}
 	_ = c.CloseWrite()
 	if _, err := peer.Read(make([]byte, 1)); err != io.EOF {
@@ -124,7 +124,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 			t.Error("a pipe is taken for TCP")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
-			t.Errorf("open after %s", name)
+			t.Errorf("the connection is open after open after %s, want it closed", name)
 		}
 	}
 	local, _ := net.Pipe()

@@ -52,7 +52,7 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 		n, got := calls[0](make([]byte, 1))
 		if _, want := calls[1](make([]byte, 1)); n != 0 || !errors.Is(got, net.ErrClosed) ||
 			got.Error() != want.Error() {
-			t.Errorf("%d, %v, want %v", n, got, want)
+			t.Errorf("call on a closed socket = %d, %v, want %v", n, got, want)
 		}
 	}
 	if s.writeState.buf != nil {

@@ -41,13 +41,13 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		}()
 		go func() {
 			if n, err := s.Write(sent); n != len(sent) || err != nil {
-				t.Errorf("wrote %d of %d: %v", n, len(sent), err)
+				t.Errorf("Write() = %d, %v, want %d, nil", n, err, len(sent))
 			}
 			_ = s.CloseWrite()
 		}()
 		got, err := io.ReadAll(struct{ io.Reader }{s})
 		if err != nil || !bytes.Equal(got, sent) {
-			t.Errorf("read %d of %d: %v", len(got), len(sent), err)
+			t.Errorf("ReadAll() = %d bytes, %v, want the %d bytes sent", len(got), err, len(sent))
 		}
 	})
 	t.Run("a read that waits ends with the deadline, and the next one goes on", func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		}()
 		n, err := s.Write(make([]byte, 64<<20))
 		if !errors.Is(err, net.ErrClosed) || n == 0 {
-			t.Errorf("%d bytes, %v", n, err)
+			t.Errorf("Write() = %d, %v, want some bytes and net.ErrClosed", n, err)
 		}
 	})
 	t.Run("a read that waits ends with Close", func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 			t.Errorf("Read() error = %v, want net.ErrClosed", err)
 		}
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("Read() after Close = after Close: %v, want net.ErrClosed", err)
 		}
 	})
 	t.Run("the peer's end, and its reset", func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 			}
 		})
 		if n > 0 {
-			t.Errorf("%v allocations", n)
+			t.Errorf("got %v allocations allocations, want 0", n)
 		}
 	})
 }

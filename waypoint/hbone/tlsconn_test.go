@@ -70,7 +70,7 @@ func TestTLSRecordsArriveInOrder(t *testing.T) {
 		for _, n := range sizes {
 			k, err := c.Write(want.Bytes()[at : at+n])
 			if err != nil || k != n {
-				t.Errorf("Write of %d: %d, %v", n, k, err)
+				t.Errorf("Write() = %d, %v, want %d, nil", k, err, n)
 				break
 			}
 			at += n
@@ -133,7 +133,7 @@ func TestCloseInterruptsWrite(t *testing.T) {
 		t.Fatal("Close does not interrupt Write")
 	}
 	if d := time.Since(began); d > 3*time.Second {
-		t.Errorf("Close took %v", d)
+		t.Errorf("Close took Close took %v, want at most 3s", d)
 	}
 	if _, err := server.Write(make([]byte, 2*maxRecordSize)); err == nil {
 		t.Error("Write after the end succeeded")
@@ -228,7 +228,7 @@ func TestWriteBuffers(t *testing.T) {
 		t.Errorf(`ReadAll() = %q, %v, want "one, two", nil`, b, err)
 	}
 	if n, err := server.WriteBuffers([][]byte{{1}}); n != 0 || err == nil {
-		t.Errorf("after Close: %d, %v", n, err)
+		t.Errorf("WriteBuffers() after Close = after Close: %d, %v, want 0 and an error", n, err)
 	}
 }
 

@@ -121,7 +121,7 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 	}
 	var status *hbone.StatusError
 	if _, err := openTunnel(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {
-		t.Errorf("refused: %v", err)
+		t.Errorf("CONNECT error = refused: %v, want status 401", err)
 	}
 	s, err := c.Open()
 	if err != nil {
@@ -133,7 +133,7 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 		t.Errorf("Connect() without a response = no answer: %v, want DeadlineExceeded", err)
 	}
 	if n := a.Stats.Active.Load(); n != 1 {
-		t.Errorf("%d connections", n)
+		t.Errorf("got %d connections active connections, want 1", n)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 		t.Error("a second connection was accepted")
 	}
 	if n := a.ConnLimit.Rejected.Load(); n != 1 {
-		t.Errorf("%d were refused", n)
+		t.Errorf("rejected %d were refused connections, want 1", n)
 	}
 	first.Close(nil)
 	testutil.WaitFor(t, "there is room again", func() bool {

@@ -149,7 +149,7 @@ func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 			}
 			m, err := io.Copy(got, struct{ io.Reader }{s})
 			if err != nil || n+m != size || !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
-				t.Errorf("stream %d: %d bytes, %v", i, n+m, err)
+				t.Errorf("stream %d: read %d bytes, %v, want the %v bytes sent", i, n+m, err, size)
 			}
 		})
 	}

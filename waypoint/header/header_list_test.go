@@ -58,10 +58,10 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 		f.SetByLowercaseName("x-own", "d")
 		f.DelByName("x-own")
 		if f.Value(Host) != "a" {
-			t.Fatal("host lost")
+			t.Fatalf(`Value(Host) = %q, want "a"`, f.Value(Host))
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }
 

@@ -95,7 +95,7 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 	defer h.Close()
 	handle, r := &CachedServiceCounters{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }
 
@@ -129,6 +129,6 @@ func TestMergeReportsAlignsSeriesByNewestSample(t *testing.T) {
 	})
 	want := Series{[]TrafficSample{{Requests: 1}, {Requests: 5, Errors: 1, P99LatencyMicros: 9}}, []time.Time{at}}
 	if !reflect.DeepEqual(got.Services["cart"], want) || !got.EndTime.Equal(at.Add(time.Second)) {
-		t.Errorf("got %+v, want %+v", got, want)
+		t.Errorf("merged report = %+v, want the series %+v", got, want)
 	}
 }

@@ -157,7 +157,7 @@ func runSourceUntilTestEnds(t *testing.T, src CertificateSource, store *SecretSt
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("Run returned %v", err)
+			t.Errorf("Run() = Run returned %v, want context.Canceled", err)
 		}
 		store.Close()
 	})
@@ -188,10 +188,10 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		ca.mu.Unlock()
 		if req.GetValidityDuration() != 86400 ||
 			req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
-			t.Errorf("request is %v", req)
+			t.Errorf("CSR = request is %v, want a validity of one day and the configured signer", req)
 		}
 		if md.Get("clusterid")[0] != "Kubernetes" || md.Get("x-team")[0] != "blue" {
-			t.Errorf("metadata is %v", md)
+			t.Errorf("metadata = metadata is %v, want clusterid Kubernetes and x-team blue", md)
 		}
 
 		// Open a connection that will outlive its certificate.
@@ -219,7 +219,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := cli1.Read(make([]byte, 1)); err != nil {
-			t.Errorf("connection broke: %v", err)
+			t.Errorf("Read() after the rotation failed: connection broke: %v", err)
 		}
 		_, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
@@ -227,11 +227,11 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		for _, f := range []string{keyFile, certChainFile, rootCertFile} {
 			st, err := os.Stat(filepath.Join(root, "out", f))
 			if err != nil || st.Mode().Perm() != 0o600 {
-				t.Errorf("OUTPUT_CERTS %s: %v", f, err)
+				t.Errorf("Stat() of %s in OUTPUT_CERTS: error = %v, want a file with mode 0600", f, err)
 			}
 		}
 		if exp, ok := store.Status(WorkloadCertSecretName).Expiry(); !ok || time.Until(exp) > 3*time.Second {
-			t.Errorf("expiry %v %v", exp, ok)
+			t.Errorf("Expiry() = %v, %v, want within 3s", exp, ok)
 		}
 	})
 }
@@ -253,7 +253,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		}
 		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK ||
 			seen[2].grpcStatusCode != codes.OK {
-			t.Errorf("observed %v", seen)
+			t.Errorf("attempts = observed %v, want three, the first failed and the last successful", seen)
 		}
 	})
 }
@@ -384,7 +384,7 @@ func TestRenewalDelay(t *testing.T) {
 	}
 	for n := range 20 {
 		if d := backoffDelay(n, maxBackoff); d < 250*time.Millisecond || d > 30*time.Second {
-			t.Errorf("pause %d is %v", n, d)
+			t.Errorf("backoffDelay(%d) = %v, want 250ms to 30s", n, d)
 		}
 	}
 }

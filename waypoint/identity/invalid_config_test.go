@@ -86,7 +86,7 @@ func TestInvalidClientContextsAreRejected(t *testing.T) {
 	} {
 		got, err := s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`))
 		if err == nil || got != nil || !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%s: %v, want %s", c.common, err, c.err)
+			t.Errorf("compiling %s: error = %v, want %s", c.common, err, c.err)
 		}
 	}
 	_, err := s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {}, "auto_sni_san_validation": true}`))
@@ -364,7 +364,7 @@ func TestFormatSANs(t *testing.T) {
 		chain, _ := ca.issue(t, c.leafSpec)
 		certs := testutil.Must(parseCertificates(chain))
 		if got := formatSANs(certs[0]); got != c.want {
-			t.Errorf("%s, want %s", got, c.want)
+			t.Errorf("formatSANs() = %s, want %s", got, c.want)
 		}
 		if p := peerFromState(&tls.ConnectionState{PeerCertificates: certs}, nil); len(p.DNSSANs) != len(c.dns) {
 			t.Errorf("peerFromState() = %+v, want the DNS SANs %q", p, c.dns)

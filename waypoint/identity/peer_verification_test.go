@@ -140,7 +140,7 @@ func TestDNSNameMatch(t *testing.T) {
 		{"a.com", "*.com", true},
 	} {
 		if got := dnsNameMatch(tc.want, tc.have); got != tc.ok {
-			t.Errorf("%s against %s: %v", tc.want, tc.have, got)
+			t.Errorf("dnsNameMatch(%s, %s) = %v, want %v", tc.want, tc.have, got, tc.ok)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestMisencodedURISANsAreIgnored(t *testing.T) {
 			pem, _ := ca.issue(t, leafSpec{rawSAN: san})
 			c := testutil.Must(parseCertificates(pem))[0]
 			if got := uriSANs(c); !slices.Equal(got, tc.want) {
-				t.Errorf("%s: %q, want %q", what, got, tc.want)
+				t.Errorf("%s: uriSANs() = %q, want %q", what, got, tc.want)
 			}
 			if got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}},
 				nil).URISAN; got != strings.Join(tc.want, "") {

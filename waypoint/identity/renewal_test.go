@@ -98,7 +98,7 @@ func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 			t.Errorf("%d requests, want one", n)
 		}
 		if got := s.observedAttempts(); len(got) != 1 || got[0].latency != 70*time.Second {
-			t.Errorf("observed %v", got)
+			t.Errorf("attempts = observed %v, want one of 70s", got)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestUnresponsiveCAIsRetried(t *testing.T) {
 		advanceTime(11 * time.Minute)
 		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
 		if got := s.observedAttempts(); len(got) != 2 || got[0].latency != 10*time.Minute {
-			t.Errorf("observed %v", got)
+			t.Errorf("attempts = observed %v, want two, the first of 10 minutes", got)
 		}
 	})
 }
@@ -279,7 +279,7 @@ func TestCancelStopsCertificateRequests(t *testing.T) {
 				var before string
 				time.AfterFunc(time.Millisecond, func() { before = s.log.String(); cancel() })
 				if err := s.source.Run(ctx, s.store); !errors.Is(err, context.Canceled) {
-					t.Errorf("Run returned %v", err)
+					t.Errorf("Run() = Run returned %v, want context.Canceled", err)
 				}
 				advanceTime(time.Minute)
 				if n := len(s.observedAttempts()); n != 1 {
@@ -327,7 +327,7 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 				c.prepare(t, s.source)
 				wantError(t, s.renew(t.Context()), c.err)
 				if n := s.ca.requestCount(); n != 0 {
-					t.Errorf("%d requests", n)
+					t.Errorf("the CA received %d requests requests, want 0", n)
 				}
 			})
 		})
@@ -352,7 +352,7 @@ func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 		s.ca.withLock(func() {
 			if id, md := s.ca.receivedMetadata[0].Get("clusterid"),
 				s.ca.requests[0].GetMetadata(); id != nil || md != nil {
-				t.Errorf("cluster %q, metadata %v", id, md)
+				t.Errorf("cluster %q, metadata %v, want neither", id, md)
 			}
 		})
 	})
@@ -377,7 +377,8 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 func TestCAResponseNewlinesAreNormalized(t *testing.T) {
 	got := testutil.Must(parseCAResponse([]string{"leaf", "first\n\n", "second\n", "root"}))
 	if string(got.chainPEM) != "leaf\nfirst\nsecond\n" || string(got.rootBundlePEM) != "root" {
-		t.Errorf("chain %q, root %q", got.chainPEM, got.rootBundlePEM)
+		t.Errorf("parseCAResponse() = chain %q, root %q, want one newline after each chain entry and the root "+
+			"unchanged", got.chainPEM, got.rootBundlePEM)
 	}
 }
 

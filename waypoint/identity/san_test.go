@@ -63,7 +63,7 @@ func TestSANMatcher(t *testing.T) {
 		"::ffff:10.0.0.1": true, "": false,
 	} {
 		if got := certMatchesHost(c, host); got != want {
-			t.Errorf("host %q: %v", host, got)
+			t.Errorf("certMatchesHost(%q) = %v, want %v", host, got, want)
 		}
 	}
 	for text, want := range map[string]string{

@@ -247,7 +247,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := v.verifyPeer(certs, x509.ExtKeyUsageClientAuth, time.Now(), nil, nil); (err == nil) != c.good {
-			t.Errorf("%s by %s: %v", c.id, c.by.cert.Subject, err)
+			t.Errorf("verifyPeer() of %s issued by %s = %v, want valid = %v", c.id, c.by.cert.Subject, err, c.good)
 		}
 	}
 	cancel()

@@ -39,7 +39,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 		}
 	}
 	if !s.Ready("kubernetes://ns/cred") {
-		t.Error("not ready")
+		t.Error("Ready() after the update = false, want true")
 	}
 
 	bad := newCertificateSecret("kubernetes://ns/cred", chain, []byte("no key"))
@@ -55,7 +55,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 
 	text := protojson.Format(s.Secrets()[1].Secret)
 	if strings.Contains(text, "PRIVATE KEY") || !strings.Contains(text, "W3JlZGFjdGVkXQ==") {
-		t.Errorf("dump shows %s", text)
+		t.Errorf("dump = dump shows %s, want the private key redacted", text)
 	}
 	var rows []string
 	for _, st := range s.Secrets() {
@@ -102,7 +102,7 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	}
 	wantError(t, s.SetTrustAnchors(a.pem), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 2 {
-		t.Errorf("%d anchors", n)
+		t.Errorf("got %d anchors trust anchors, want 2", n)
 	}
 	wantError(t, s.SetExtraTrustAnchors([]string{"rubbish"}), "caCertificatesPem[0]: no PEM certificate")
 	if err := s.SetExtraTrustAnchors([]string{
@@ -112,10 +112,10 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	}
 	wantError(t, s.SetExtraTrustAnchors(nil), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 1 {
-		t.Errorf("%d anchors", n)
+		t.Errorf("got %d anchors trust anchors, want 1", n)
 	}
 	if err := s.SetTrustAnchors([]byte("rubbish")); err == nil || !s.Ready(TrustBundleSecretName) {
-		t.Errorf("rubbish roots: %v", err)
+		t.Errorf("SetTrustAnchors() with invalid PEM = rubbish roots: %v, want an error and the bundle kept", err)
 	}
 }
 

@@ -129,7 +129,7 @@ func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 		listed = append(listed, st.Name)
 	}
 	if !slices.Equal(listed, []string{TrustBundleSecretName, "kept"}) {
-		t.Errorf("listed: %q", listed)
+		t.Errorf(`secrets = listed: %q, want the trust bundle and "kept"`, listed)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 	} {
 		wantError(t, s.SetXDSSecret(c.name, "1", parseSecretJSON(t, c.text)), c.err)
 		if s.Ready(c.name) {
-			t.Errorf("%s was taken", c.text)
+			t.Errorf("the invalid secret %s was taken is ready, want it rejected", c.text)
 		}
 	}
 }

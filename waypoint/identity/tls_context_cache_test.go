@@ -102,7 +102,8 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	} {
 		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled ||
 			!cfg.DynamicRecordSizingDisabled {
-			t.Errorf("up to %s: %+v", tls.VersionName(most), cfg)
+			t.Errorf("config = %+v, want TLS 1.2 to %s without session tickets or dynamic record sizes",
+				cfg, tls.VersionName(most))
 		}
 	}
 	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
@@ -124,7 +125,7 @@ func TestCompliancePolicyCipherSuites(t *testing.T) {
 		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
 	}
 	if !slices.Equal(cfg.CipherSuites, want) {
-		t.Errorf("%x, want %x", cfg.CipherSuites, want)
+		t.Errorf("CipherSuites = %x, want %x", cfg.CipherSuites, want)
 	}
 }
 
@@ -340,11 +341,11 @@ func TestPeerIdentityPrefersSPIFFEURI(t *testing.T) {
 	} {
 		p := peerFromState(&tls.ConnectionState{PeerCertificates: ca.issueChain(t, leafSpec{uris: uris})}, nil)
 		if p.URISAN != want || !slices.Equal(p.URISANs, uris) {
-			t.Errorf("%q: %+v, want %q", uris, p, want)
+			t.Errorf("peer with URIs %q = %+v, want %q", uris, p, want)
 		}
 	}
 	if p := peerFromState(&tls.ConnectionState{}, &tls.Certificate{}); p.URISAN != "" || p.LocalURISAN != "" {
-		t.Errorf("without certificates: %+v", p)
+		t.Errorf("peer without certificates = without certificates: %+v, want no URI SANs", p)
 	}
 	// Names are used only if they equal the names that crypto/x509 has parsed.
 	c := ca.issueChain(t, leafSpec{uris: []string{clientID}})[0]

@@ -99,7 +99,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			srv, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 			wantError(t, srvErr, tc.err)
 			if (tc.err == "") != (cliErr == nil) {
-				t.Fatalf("client saw %v", cliErr)
+				t.Fatalf("client error = client saw %v, want an error = %v", cliErr, tc.err != "")
 			}
 			if tc.err != "" {
 				return
@@ -107,7 +107,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			cs := srv.ConnectionState()
 			p := server.AuthenticatedPeer(&cs)
 			if p.URISAN != clientID || p.LocalURISAN != waypointID || cs.Version != tls.VersionTLS13 {
-				t.Errorf("peer is %+v", p)
+				t.Errorf("peer = peer is %+v, want %v to %v over TLS 1.3", p, clientID, waypointID)
 			}
 			if cs.CurveID != tls.X25519 {
 				t.Errorf("key exchange is %v; the hybrid one costs ztunnel a round trip", cs.CurveID)
@@ -152,10 +152,10 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 			}
 			cs := cli.ConnectionState()
 			if p := client.AuthenticatedPeer(&cs); p.URISAN != tc.id || p.LocalURISAN != waypointID {
-				t.Errorf("peer is %+v", p)
+				t.Errorf("peer = peer is %+v, want %v from %v", p, tc.id, waypointID)
 			}
 			if got := certIdentity(srv.ConnectionState().PeerCertificates[0]); got != waypointID {
-				t.Errorf("server saw %s", got)
+				t.Errorf("client identity at the server = server saw %s, want %v", got, waypointID)
 			}
 		})
 	}
@@ -423,7 +423,7 @@ func TestFIPSPolicyRestrictsHandshake(t *testing.T) {
 	wantError(t, err, "")
 	// The choice between these curves depends on the Go release.
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 {
-		t.Errorf("curve %v", id)
+		t.Errorf("curve = curve %v, want P-256 or P-384", id)
 	}
 	if err := c.params.checkNegotiatedCipherSuite(&tls.ConnectionState{
 		CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256,

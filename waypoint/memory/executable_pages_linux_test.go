@@ -54,7 +54,7 @@ func TestParseMapping(t *testing.T) {
 	} {
 		got, ok := parseMapping(line)
 		if got != want || ok != (want.path != "") {
-			t.Errorf("%s: %+v %v, want %+v", line, got, ok, want)
+			t.Errorf("parseMapping(%q) = %+v %v, want %+v", line, got, ok, want)
 		}
 	}
 }

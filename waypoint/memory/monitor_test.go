@@ -91,11 +91,11 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
 	sessions.Store(5)
 	if !b.AdmitIfMemoryAvailable(5, testClientAddr) {
-		t.Error("refused")
+		t.Error("AdmitIfMemoryAvailable() without a limit = false, want true")
 	}
 	for range 20 {
 		if !a.AdmitIfMemoryAvailable(requests.Add(1), testClientAddr) {
-			t.Fatal("refused")
+			t.Fatal("AdmitIfMemoryAvailable() without a limit = false, want true")
 		}
 	}
 	// The monitor's timer calls OnActiveRequestCountChange again with this lock

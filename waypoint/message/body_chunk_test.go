@@ -65,7 +65,7 @@ func TestReadChunkUsesPooledBuffer(t *testing.T) {
 			from.Reset(text)
 			p, err := ReadChunk(from.Read, size)
 			if len(p.Bytes) != want || err != nil || p.Send(io.Discard) != nil {
-				t.Fatalf("for %d bytes: %d, %v", size, len(p.Bytes), err)
+				t.Fatalf("ReadChunk(%d) = %d bytes, %v, want %v", size, len(p.Bytes), err, want)
 			}
 		})
 		if allocations > 0 {

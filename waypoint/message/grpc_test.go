@@ -11,7 +11,7 @@ func TestGRPCStatusMessageAndContentType(t *testing.T) {
 		400: 13, 401: 16, 403: 7, 404: 12, 429: 14, 502: 14, 503: 14, 504: 14, 500: 2,
 	} {
 		if got := message.GRPCStatusFromHTTP(status); got != want {
-			t.Errorf("%d: %d, want %d", status, got, want)
+			t.Errorf("GRPCStatusFromHTTP(%d) = %d, want %d", status, got, want)
 		}
 	}
 	if got := message.EncodeGRPCMessage("a%b\nü~"); got != "a%25b%0A%C3%BC~" {

@@ -19,7 +19,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 		}
 	}
 	if v, _ := h.NthHeaderValue("x-a", 1); v != "2" {
-		t.Errorf("second line: %q", v)
+		t.Errorf(`NthHeaderValue("x-a", 1) = second line: %q, want "2"`, v)
 	}
 	for _, name := range []string{":status", ":protocol", "x-b"} {
 		if _, ok := h.Get(name); ok {
@@ -57,7 +57,7 @@ func TestIsRefusedStream(t *testing.T) {
 		t.Error("the cause is lost")
 	}
 	if AsMalformed(fmt.Errorf("x: %w", &MalformedError{Status: 400})).Status != 400 || AsMalformed(err) != nil {
-		t.Error("AsMalformed")
+		t.Error("AsMalformed() did not find the wrapped error or matched a reset, want only the former")
 	}
 }
 

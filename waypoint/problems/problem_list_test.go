@@ -27,7 +27,7 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 			}
 			for _, w := range words {
 				if !strings.Contains(log.String(), w) {
-					t.Errorf("no %s in %s", w, &log)
+					t.Errorf("output does not contain %s:\n%s", w, &log)
 				}
 			}
 			log.Reset()

@@ -31,7 +31,7 @@ func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 func TestWeightedClustersAtExtremeWeights(t *testing.T) {
 	f := compileOneRoute(t, `route: {cluster: c, cluster_not_found_response_code: NOT_FOUND}`).Forward
 	if f.NotFoundStatus != 404 || !reflect.DeepEqual(f.Clusters, []WeightedCluster{{Name: "c", Weight: 1}}) {
-		t.Errorf("one cluster: %+v", f)
+		t.Errorf("action = one cluster: %+v, want not-found status 404 and cluster c with weight 1", f)
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
@@ -56,7 +56,8 @@ func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 		r := compileRouteAllowingWarnings(t,
 			`route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
 		if f := r.Forward; f.MaxGRPCTimeout != want || f.UseGRPCTimeout != (want != 0) {
-			t.Errorf("%s: %t, up to %v", setting, f.UseGRPCTimeout, f.MaxGRPCTimeout)
+			t.Errorf("%s: UseGRPCTimeout = %t with maximum %v, want the maximum %v",
+				setting, f.UseGRPCTimeout, f.MaxGRPCTimeout, want)
 		}
 	}
 }
@@ -91,7 +92,7 @@ func TestRetryPolicyBoundaryValues(t *testing.T) {
 		change(want)
 		if got := compileOneRoute(t,
 			`route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
-			t.Errorf("%s:\n got %+v\nwant %+v", policy, got, want)
+			t.Errorf("retry policy of %s = %+v\nwant %+v", policy, got, want)
 		}
 	}
 }
@@ -153,7 +154,7 @@ func TestFileBodySizeLimit(t *testing.T) {
 		cfg, _, err := compileYAML(t, fmt.Sprintf(`{virtual_hosts: [{name: v, domains: ["*"], routes: [
 			{match: {prefix: /}, direct_response: {status: 200, body: {filename: %q}}}]}]}`, name))
 		if (err == nil) != accepted || accepted && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size {
-			t.Errorf("%d bytes: %v", size, err)
+			t.Errorf("compiling a body of %d bytes: error = %v, want accepted = %v", size, err, accepted)
 		}
 	}
 }
@@ -211,7 +212,7 @@ func TestCookieMaxAge(t *testing.T) {
 		p := compileOneRoute(t,
 			`route: {cluster: c, hash_policy: [{cookie: {name: sid`+ttl+`}}]}`).Forward.HashPolicies[0]
 		if got := p.SetCookie("v"); got != want {
-			t.Errorf("%q: %s, want %s", ttl, got, want)
+			t.Errorf("TTL %q: SetCookie() = %s, want %s", ttl, got, want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestNameMatcher(t *testing.T) {
 	} {
 		if _, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
 			`{"patterns": [`+pattern+`]}`)); fmt.Sprint(err) != want {
-			t.Errorf("%s: %v, want %s", pattern, err, want)
+			t.Errorf("compiling %s: error = %v, want %s", pattern, err, want)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestCompileFilterMatch(t *testing.T) {
 	} {
 		if _, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{}, rule)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", rule, err, want)
+			t.Errorf("compiling %s: error = %v, want %q", rule, err, want)
 		}
 	}
 }
@@ -100,12 +100,12 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 		t.Errorf("with a weighted cluster: %q, want %q", got, want)
 	}
 	if got, want := of("cors", nil), []any{"cors for CONFIG", "cors for ROUTE"}; !reflect.DeepEqual(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("filter configs = %q, want %q", got, want)
 	}
 	if got := of("other", nil); got != nil {
 		t.Errorf("configs of an unknown filter = of a filter that is not there: %v, want nil", got)
 	}
 	if cfg, _, err = Compile(rc, Options{}); err != nil || of("cors", nil) != nil {
-		t.Errorf("without filters: %+v, %v", cfg, err)
+		t.Errorf("Compile() without filters = without filters: %+v, %v, want no filter configs", cfg, err)
 	}
 }

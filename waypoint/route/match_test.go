@@ -54,7 +54,7 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 		newRequest("h", "/hello/x", "x-n", "7"), newRequest("h", "/none", "x-n", "many"),
 	} {
 		if n := testing.AllocsPerRun(100, func() { cfg.Match(&Request{Head: h}) }); n != 0 {
-			t.Errorf("%s%s: %v allocations", h.Authority, h.Path, n)
+			t.Errorf("Match(%s%s): got %v allocations, want 0", h.Authority, h.Path, n)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestConstantHeadersDoNotAllocate(t *testing.T) {
 	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	r.ApplyRequest(h, nil, rec)
 	if n := testing.AllocsPerRun(100, func() { r.ApplyRequest(h, nil, rec); r.ApplyResponse(h, nil, rec) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestHeaderRangeMatch(t *testing.T) {
 	} {
 		m := HeaderMatch{intRange: &typev3.Int64Range{Start: n, End: n + 1}}
 		if !m.matchesValue(v) {
-			t.Errorf("%q is not %d", v, n)
+			t.Errorf("matchesValue(%q) = false, want a match for the range that holds %d", v, n)
 		}
 	}
 	m := HeaderMatch{intRange: &typev3.Int64Range{Start: -1 << 63, End: 1<<63 - 1}}
@@ -113,7 +113,7 @@ func TestFindRouteByPath(t *testing.T) {
 			got = r.Match.DescribePath()
 		}
 		if got != want {
-			t.Errorf("%s%s: %q, want %q", h.Authority, h.Path, got, want)
+			t.Errorf("route for %s%s = %q, want %q", h.Authority, h.Path, got, want)
 		}
 	}
 }
@@ -126,7 +126,8 @@ func TestRequestUsesSameRandomNumberForAllRoutes(t *testing.T) {
 	cfg.Match(r)
 	drawn := r.Random
 	if cfg.Match(r); drawn == 0 || r.Random != drawn {
-		t.Errorf("first %d, then %d", drawn, r.Random)
+		t.Errorf("Random = %d after the first Match and %d after the second, want the same nonzero value",
+			drawn, r.Random)
 	}
 }
 
@@ -178,7 +179,7 @@ func FuzzMatch(f *testing.F) {
 			rec := &telemetry.Record{RequestHeaders: h}
 			if r.Redirect != nil {
 				if l := r.Redirect.Location(h); !strings.Contains(l, "://") {
-					t.Errorf("location %q", l)
+					t.Errorf("Location() = location %q, want an absolute URL", l)
 				}
 				continue
 			}
@@ -191,10 +192,10 @@ func FuzzMatch(f *testing.F) {
 			}
 			r.ApplyRequest(h, choice, rec)
 			if path != "" && !strings.HasPrefix(h.Path, "/") {
-				t.Errorf("path %q became %q", path, h.Path)
+				t.Errorf("path %q was rewritten to %q, want a leading slash", path, h.Path)
 			}
 			if h.Authority != authority && strings.ContainsAny(h.Authority, "\r\n") {
-				t.Errorf("authority became %q", h.Authority)
+				t.Errorf("rewritten authority = authority became %q, want no line breaks", h.Authority)
 			}
 			r.ApplyResponse(&message.Head{Status: 200}, choice, rec)
 		}
@@ -213,7 +214,7 @@ func BenchmarkMatch(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if cfg.Match(&Request{Head: h}) == nil {
-					b.Fatal("no route")
+					b.Fatal("Match() = nil, want a route")
 				}
 			}
 		})

@@ -92,7 +92,7 @@ func TestRateLimitActionsProduceDescriptors(t *testing.T) {
 			`{"actions":[{`+action+`},{"generic_key":{"descriptor_key":"after","descriptor_value":"all"}}]}`)
 		limits, notes, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{NodeCluster: "waypoint.shop"})
 		if err != nil || len(notes) > 0 {
-			t.Errorf("%s: %v, notes %q", action, err, notes)
+			t.Errorf("compiling %s: error = %v, warnings = %q, want neither", action, err, notes)
 			continue
 		}
 		if want != "" && want != "after=all" {
@@ -100,7 +100,7 @@ func TestRateLimitActionsProduceDescriptors(t *testing.T) {
 		}
 		x := newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`))
 		if got := formatDescriptors(limits[0].AppendDescriptor(nil, x)); got != want {
-			t.Errorf("%s:\n got %q\nwant %q", action, got, want)
+			t.Errorf("descriptors of %s = %q\nwant %q", action, got, want)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func TestRateLimitOptionsApplyToDescriptors(t *testing.T) {
 		}
 		if got := formatDescriptors(limits[0].AppendDescriptor(nil,
 			newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`)))); got != want {
-			t.Errorf("%s:\n got %q\nwant %q", limit, got, want)
+			t.Errorf("descriptors of %s = %q\nwant %q", limit, got, want)
 		}
 	}
 	for limit, want := range map[string]string{
@@ -139,7 +139,7 @@ func TestRateLimitOptionsApplyToDescriptors(t *testing.T) {
 		_, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)},
 			Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", limit, err, want)
+			t.Errorf("compiling %s: error = %v, want %q", limit, err, want)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func compileOneLimit(t *testing.T, json string) *RateLimit {
 	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, json)},
 		Options{})
 	if err != nil || len(notes) > 0 {
-		t.Fatalf("%s: %v, notes %q", json, err, notes)
+		t.Fatalf("compiling %s: error = %v, warnings = %q, want neither", json, err, notes)
 	}
 	return &limits[0]
 }
@@ -201,7 +201,7 @@ func TestRateLimitDescriptorsWithIPv6OrMissingInputs(t *testing.T) {
 		c.change(x)
 		got := compileOneLimit(t, `{"actions":[{`+c.action+`}]}`).AppendDescriptor(nil, x)
 		if formatDescriptors(got) != c.want || c.want == "" && got != nil {
-			t.Errorf("%d, %s: %+v, want %q", i, c.action, got, c.want)
+			t.Errorf("case %d, %s: descriptors = %+v, want %q", i, c.action, got, c.want)
 		}
 	}
 }
@@ -244,7 +244,7 @@ func TestUnsupportedFormatOperatorInHitsAddendIsRejected(t *testing.T) {
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
 	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l},
 		Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
-		t.Errorf("error %v", err)
+		t.Errorf("CompileRateLimits() error = error %v, want errUnsupported", err)
 	}
 }
 
@@ -258,7 +258,8 @@ func TestRateLimitStageAndHeaderMode(t *testing.T) {
 				`}]}`).Forward.RateLimits[0]
 		if got := l.AppendDescriptor(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 ||
 			got[0].HeaderMode != want {
-			t.Errorf("%s: stage %d, %+v", option, l.Stage, got)
+			t.Errorf("%s: stage %d with descriptors %+v, want stage 10 and one with header mode %v",
+				option, l.Stage, got, want)
 		}
 	}
 }
@@ -287,7 +288,7 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 		}
 	}
 	if s := cfg.VirtualHosts[0].Routes[0].Forward.RateLimits[0].Stage; s != 1 {
-		t.Errorf("stage %d", s)
+		t.Errorf("Stage = stage %d, want 1", s)
 	}
 	_, notes, err = compileYAML(t, strings.Replace(text, "stage: 1", "hits_addend: {number: 5}", 1))
 	if err != nil || len(notes) != 1 ||
@@ -309,7 +310,7 @@ func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 	}
 	for i, want := range []bool{true, false} {
 		if r := cfg.VirtualHosts[0].Routes[i]; errors.Is(r.ConfigErr, errUnsupported) != want {
-			t.Errorf("route %d: %v", i, r.ConfigErr)
+			t.Errorf("route %d: ConfigErr = %v, want unsupported = %v", i, r.ConfigErr, want)
 		}
 	}
 	if r := cfg.VirtualHosts[1].Routes[0]; !errors.Is(r.ConfigErr, errUnsupported) {
@@ -324,11 +325,11 @@ func TestCompileHeadersForLocalReply(t *testing.T) {
 	ops, notes, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(),
 		Options{Format: format.Options{}})
 	if err != nil || len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
-		t.Fatalf("%v, notes %q", err, notes)
+		t.Fatalf("CompileHeaders() = %v, notes %q, want one warning about response_headers_to_add[2]", err, notes)
 	}
 	if got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record),
 		[]string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("HeaderPairs() = %q, want %q", got, want)
 	}
 }
 

@@ -61,7 +61,7 @@ func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 			t.Errorf("%s %s %v: route %q, want %q", c.head.Method, c.head.Path, c.head.Fields, got, c.want)
 		}
 		if n := testing.AllocsPerRun(100, func() { cfg.Match(&Request{Head: c.head}) }); n != 0 && c.want != "via" {
-			t.Errorf("%s: %v allocations", c.head.Path, n)
+			t.Errorf("%s: got %v allocations, want 0", c.head.Path, n)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 		}
 		f := cfg.VirtualHosts[0].routeIndex
 		if f == nil || len(f.unindexedRoutes) > 0 || len(f.indexPerRequestAttribute) != 1 {
-			t.Fatalf("%s: finder %+v", match, f)
+			t.Fatalf("%s: index = %+v, want every route indexed by one attribute", match, f)
 		}
 		if got := fmt.Sprint(f.indexPerRequestAttribute[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
 			t.Errorf("%s: routes %s are tried", match, got)
@@ -109,7 +109,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	}
 	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexPerRequestAttribute) != maxIndexedAttributes ||
 		len(f.unindexedRoutes) != maxIndexedAttributes {
-		t.Fatalf("finder %+v", f)
+		t.Fatalf("index = finder %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
 	}
 	for i := range 2 * maxIndexedAttributes {
 		h := newRequest("h", "/")
@@ -212,7 +212,7 @@ func BenchmarkRoutesByHeader(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
 				if cfg.Match(&Request{Head: h}) == nil {
-					b.Fatal("no route")
+					b.Fatal("Match() = nil, want a route")
 				}
 			}
 		})
@@ -238,7 +238,7 @@ func BenchmarkRoutesByRegex(b *testing.B) {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
 				if cfg.Match(&Request{Head: h}) != nil {
-					b.Fatal("a route")
+					b.Fatal("Match() found a route, want nil")
 				}
 			}
 		})

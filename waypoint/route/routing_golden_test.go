@@ -41,7 +41,7 @@ import (
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no fixtures: %v", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, name := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(name), ".txt"), func(t *testing.T) { runFixture(t, name) })
@@ -209,7 +209,7 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureSection) string {
 		default:
 			k, v, ok := strings.Cut(line, ": ")
 			if !ok {
-				t.Fatalf("no field: %q", line)
+				t.Fatalf("fixture line no field: %q is not a header field", line)
 			}
 			head.Fields.Append(k, unquote(v))
 		}
@@ -291,13 +291,14 @@ func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 		}
 		cfg, notes, err := Compile(rc, Options{})
 		if err != nil || len(notes) > 0 {
-			t.Errorf("%s: %v, notes %q", rc.GetName(), err, notes)
+			t.Errorf("compiling %s: error = %v, warnings = %q, want neither", rc.GetName(), err, notes)
 			continue
 		}
 		for _, v := range cfg.VirtualHosts {
 			for _, r := range v.Routes {
 				if r.ConfigErr != nil || r.Forward == nil {
-					t.Errorf("%s: route %q: %v", rc.GetName(), r.Name, r.ConfigErr)
+					t.Errorf("%s: route %q has ConfigErr %v, want a forwarding route",
+						rc.GetName(), r.Name, r.ConfigErr)
 				}
 				names = append(names, r.Name)
 			}
@@ -313,6 +314,6 @@ func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 	}
 	sort.Strings(names)
 	if len(names) < 5 {
-		t.Errorf("only routes %q", names)
+		t.Errorf("route names = only routes %q, want at least five", names)
 	}
 }

@@ -75,7 +75,7 @@ func BenchmarkRegexMatcher(b *testing.B) {
 			}
 			for b.Loop() {
 				if e.match(field) {
-					b.Fatal("matched")
+					b.Fatalf("match(%q) = true, want false", field)
 				}
 			}
 		})

@@ -131,11 +131,11 @@ func TestRefusedStreamIsRetriedOnce(t *testing.T) {
 	m := newClusterManager(t, s.serve(t), cluster.Options{})
 	s.refusedStreams.Store(1)
 	if got, err := callService(t.Context(), m); got != "a" || err != nil || s.calls.Load() != 2 {
-		t.Errorf("%q, %v after %d calls", got, err, s.calls.Load())
+		t.Errorf(`callService() = %q, %v after %d calls, want "a" after 2`, got, err, s.calls.Load())
 	}
 	s.refusedStreams.Store(1000)
 	if _, err := callService(t.Context(), m); err == nil || s.calls.Load() != 4 {
-		t.Errorf("%v after %d calls", err, s.calls.Load())
+		t.Errorf("callService() = %v after %d calls, want an error after 4", err, s.calls.Load())
 	}
 }
 

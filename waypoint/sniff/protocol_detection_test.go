@@ -91,7 +91,8 @@ func FuzzProtocol(f *testing.F) {
 			t.Fatalf("detectProtocol() read %q is not what came, want a prefix of the input", read)
 		}
 		if (err != nil) != (len(in) == 0 || errors.Is(err, errFirstLineTooLong)) {
-			t.Fatalf("%d bytes: %v", len(in), err)
+			t.Fatalf("detectProtocol() of %d bytes: error = %v, want one only for empty input or a long first line",
+				len(in), err)
 		}
 		for _, readSize := range []int{1, 7} {
 			if p, _, _ := detectProtocol(string(in), readSize); p != whole {

@@ -7,7 +7,7 @@ func TestLowerServerNameIsASCIIOnly(t *testing.T) {
 		"": "", "Shop.Example": "shop.example", "\u212aube": "\u212aube", "A\xff": "a\xff",
 	} {
 		if got := LowercaseSNI(name); got != want {
-			t.Errorf("%q: %q, want %q", name, got, want)
+			t.Errorf("LowercaseSNI(%q) = %q, want %q", name, got, want)
 		}
 	}
 }

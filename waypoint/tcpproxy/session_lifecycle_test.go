@@ -53,7 +53,7 @@ func TestCloseAndResetPropagate(t *testing.T) {
 			_ = m.server.CloseWrite()
 			m.checkTranscriptsAndAccessLog(long+"!<end>", long+"<end>", "after 0s -")
 			if r := m.accessLogRecords[0]; r.BytesReceived != 300000 || r.BytesSent != 300001 {
-				m.t.Errorf("received %d, sent %d", r.BytesReceived, r.BytesSent)
+				m.t.Errorf("logged bytes: received %d, sent %d, want 300000 and 300001", r.BytesReceived, r.BytesSent)
 			}
 		},
 		"the client resets": func(m *testMesh) {
@@ -387,7 +387,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 			UpstreamWireBytesReceived: 3,
 		}
 		if !reflect.DeepEqual(got, want) || !got.Start.Equal(m.startTime) {
-			m.t.Errorf("%+v, want\n%+v", got, want)
+			m.t.Errorf("record = %+v, want\n%+v", got, want)
 		}
 		for source, from := range map[telemetry.MetadataSource]string{
 			telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint",
@@ -395,7 +395,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		} {
 			if v := got.Metadata.Lookup(source, "mine", []string{"from"}); v.GetStringValue() != from ||
 				got.Metadata.Lookup(source, "other", nil) != nil {
-				m.t.Errorf("metadata of %q: %v", from, v)
+				m.t.Errorf(`metadata "from" = %v, want %q and no other namespace`, v, from)
 			}
 		}
 		if reports := strings.Join(often.reports,
@@ -413,7 +413,8 @@ func TestFailuresAreLogged(t *testing.T) {
 		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
 		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
 			m.accessLogRecords[0].Service != nil {
-			m.t.Errorf("%v of %+v", m.env.FailureLog.CountsByCause(), m.accessLogRecords[0])
+			m.t.Errorf("failures = %v with record %+v, want one NoEndpoints failure without a Service",
+				m.env.FailureLog.CountsByCause(), m.accessLogRecords[0])
 		}
 	})
 }

@@ -276,7 +276,7 @@ func TestClustersArePickedByWeight(t *testing.T) {
 		}
 	}
 	if got := pickWeightedCluster(&compiled.TCPProxy{}); got != "" {
-		t.Errorf("without clusters: %q", got)
+		t.Errorf(`pickWeightedCluster() without clusters = without clusters: %q, want ""`, got)
 	}
 }
 
@@ -389,6 +389,6 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 	})).ProxyUntilClosed(nil)
 	if f := w.lastAccessLogRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
 		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
-		t.Errorf("%+v, flags %v", f, w.lastAccessLogRecord.Flags)
+		t.Errorf("failure = %+v, flags %v, want EndpointReset with the UC flag", f, w.lastAccessLogRecord.Flags)
 	}
 }

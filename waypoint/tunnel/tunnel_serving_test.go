@@ -125,7 +125,8 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 				}
 			}
 			if got := slices.Contains(c.connInfo.PassedExtAuthzCheckKeys, "guard"); got != (denial == nil) {
-				t.Errorf("passed checks = %q", c.connInfo.PassedExtAuthzCheckKeys)
+				t.Errorf(`passed checks = %q, want "guard" included = %v`,
+					c.connInfo.PassedExtAuthzCheckKeys, denial == nil)
 			}
 		})
 	}

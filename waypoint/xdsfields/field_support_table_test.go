@@ -19,7 +19,7 @@ func TestFieldTableSyntaxErrorsAreReported(t *testing.T) {
 			got = err.Error()
 		}
 		if got != want {
-			t.Errorf("%q: got %q, want %q", text, got, want)
+			t.Errorf("parsing %q: error = %q, want %q", text, got, want)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestFractionSupportsEveryDenominator(t *testing.T) {
 		typev3.FractionalPercent_MILLION: 1_000_000, -1: 100,
 	} {
 		if n, of := Fraction(&typev3.FractionalPercent{Numerator: 3, Denominator: denominator}); n != 3 || of != want {
-			t.Errorf("%v: %d of %d", denominator, n, of)
+			t.Errorf("Fraction(3, %v) = %d of %d, want 3 of %v", denominator, n, of, want)
 		}
 	}
 }

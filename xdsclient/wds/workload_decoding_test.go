@@ -41,13 +41,13 @@ func TestDecodeAllFields(t *testing.T) {
 		Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got  %+v\nwant %+v", got, want)
+		t.Errorf("Decode() = %+v\nwant %+v", got, want)
 	}
 	if id := got.Identity(); id != "spiffe://example.org/ns/shop/sa/cart" {
-		t.Errorf("identity %s", id)
+		t.Errorf("Identity() = identity %s, want spiffe://example.org/ns/shop/sa/cart", id)
 	}
 	if s := got.WorkloadType.String(); s != "cronjob" {
-		t.Errorf("type %s", s)
+		t.Errorf("WorkloadType = type %s, want cronjob", s)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestDecodeAppliesDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if id := got.Identity(); id != "spiffe://cluster.local/ns/default/sa/default" {
-		t.Errorf("identity %s", id)
+		t.Errorf("Identity() = identity %s, want spiffe://cluster.local/ns/default/sa/default", id)
 	}
 	if !got.Healthy || got.HostNetwork || got.WorkloadType != Deployment {
 		t.Errorf("Decode() = zero values mean something else: %+v, want a healthy Deployment without host networking",
@@ -122,7 +122,7 @@ func FuzzDecode(f *testing.F) {
 				strings.HasPrefix(err.Error(), "addresses: ") {
 				return
 			}
-			t.Fatalf("refused: %v", err)
+			t.Fatalf("Decode() failed for input that protobuf accepts: refused: %v", err)
 		}
 		enum := func(name protoreflect.Name) int64 { return m.Get(desc.Fields().ByName(name)).Int() }
 		locality := m.Get(desc.Fields().ByName("locality")).Message()

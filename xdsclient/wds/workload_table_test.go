@@ -76,7 +76,7 @@ func TestLookupByAddressChoosesWorkload(t *testing.T) {
 			got = w.UID
 		}
 		if got != c.want {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+			t.Errorf("%s: ByAddr() = %q, want %q", c.name, got, c.want)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestUpdateAddsMovesAndRemovesWorkloads(t *testing.T) {
 		withHostNetwork(newWorkload("d", "10.0.0.9")),
 	}, nil)
 	if table.Len() != 4 || table.ByAddr(mustAddr("10.0.0.9")) != nil {
-		t.Fatal("first update")
+		t.Fatalf("the table has %v workloads after the first update, want 4 and none at 10.0.0.9", table.Len())
 	}
 	// Workload a moves to another address, and b and d are removed.
 	table.Update([]*Workload{newWorkload("a", "10.0.0.3")}, []string{"b", "d", "unknown"})
@@ -96,11 +96,11 @@ func TestUpdateAddsMovesAndRemovesWorkloads(t *testing.T) {
 		"10.0.0.1": nil, "10.0.0.2": nil, "10.0.0.3": table.ByUID("a"), "10.0.0.9": table.ByUID("c"),
 	} {
 		if got := table.ByAddr(mustAddr(lookup)); got != want {
-			t.Errorf("%s: %v, want %v", lookup, got, want)
+			t.Errorf("ByAddr(%s) = %v, want %v", lookup, got, want)
 		}
 	}
 	if table.ByUID("b") != nil || table.ByUID("a") == nil || table.Len() != 2 {
-		t.Error("uids")
+		t.Errorf("the table has %v workloads after the removal, want 2, with a and without b", table.Len())
 	}
 }
 
@@ -128,7 +128,7 @@ func TestApplyRejectsOnlyInvalidWorkloads(t *testing.T) {
 	}
 	table.Apply(&xdsclient.Update{TypeURL: xdsclient.TypeWorkload, Removed: []string{"a"}})
 	if table.Len() != 0 {
-		t.Error("not removed")
+		t.Errorf("Len() after the removal = %v, want 0", table.Len())
 	}
 }
 
@@ -149,7 +149,7 @@ func TestTableReadsDuringUpdates(t *testing.T) {
 				default:
 				}
 				if w := table.ByAddr(mustAddr("10.255.0.1")); w == nil || w.UID != "stays" {
-					t.Error("lost")
+					t.Errorf(`ByAddr() during updates = %v, want the workload "stays"`, w)
 					return
 				}
 			}
@@ -174,7 +174,7 @@ func BenchmarkByAddr(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if table.ByAddr(a) == nil {
-			b.Fatal("not found")
+			b.Fatal("ByAddr() = nil, want a workload")
 		}
 	}
 }

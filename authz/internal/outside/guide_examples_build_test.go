@@ -120,7 +120,7 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 	t.Run("watcher", func(t *testing.T) {
 		at := startServer(t, dir, "watcher")
 		if get, post := responseStatus(t, "GET", at), responseStatus(t, "POST", at); get != 204 || post != 403 {
-			t.Errorf("GET %d, POST %d", get, post)
+			t.Errorf("GET and POST status = %d, %d, want 204, 403", get, post)
 		}
 		policy, err := os.ReadFile(filepath.Join(dir, "policies/cart.yaml"))
 		if err != nil {
@@ -143,7 +143,7 @@ func TestPackagesAvoidNeedlessGRPCAndHTTPImports(t *testing.T) {
 		deps := "\n" + runCommand(t, "../../..", "go", "list", "-deps", fmt.Sprintf("./%s", pkg))
 		for _, unwanted := range without {
 			if strings.Contains(deps, "\n"+unwanted+"\n") {
-				t.Errorf("%s imports %s", pkg, unwanted)
+				t.Errorf("%s imports %s, want no such dependency", pkg, unwanted)
 			}
 		}
 	}

@@ -28,7 +28,7 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 	t.Helper()
 	files, err := filepath.Glob("../../istio/testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	out := map[string][]istio.Policy{}
 	for _, file := range files {
@@ -101,7 +101,7 @@ func TestDecompileRoundTrip(t *testing.T) {
 				}
 			}
 			if got != want {
-				t.Errorf("%s: %d rules of %d", name, got, want)
+				t.Errorf("%s: recovered %d rules, want %d", name, got, want)
 			}
 		}
 	}
@@ -132,7 +132,7 @@ func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 	} {
 		config := &httpv3.RBAC{}
 		if !json.Valid([]byte(text)) {
-			t.Fatalf("%s: not JSON", name)
+			t.Fatalf("test case %s: not JSON is not valid JSON", name)
 		}
 		if err := protojson.Unmarshal([]byte(text), config); err != nil {
 			t.Fatalf("parsing %s: %v", name, err)

@@ -61,7 +61,7 @@ func TestConditionKeysMapToAttributes(t *testing.T) {
 		"request.time":                         "unknown request.time",
 	} {
 		if got := dnf.AttributeForConditionKey(key).String(); got != want {
-			t.Errorf("%s: %s, want %s", key, got, want)
+			t.Errorf("AttributeForConditionKey(%q) = %s, want %s", key, got, want)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestAuthenticate(t *testing.T) {
 	} {
 		if _, status, reason := jwtsim.Authenticate(&jwtsim.Token{Claims: c.claims}, rules, now); status != c.status ||
 			(reason == "") != (status == 0) {
-			t.Errorf("%v: %d %s, want %d", c.claims, status, reason, c.status)
+			t.Errorf("Authenticate(%v) = %d %s, want %d", c.claims, status, reason, c.status)
 		}
 	}
 	claims, _, _ := jwtsim.Authenticate(&jwtsim.Token{

@@ -53,7 +53,8 @@ func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 		found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
 		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
-			t.Errorf("several %v: %v", several, found)
+			t.Errorf("several = %v: findings = %v, want shadowed-rule with severity %v and no fix",
+				several, found, want)
 		}
 	}
 }

@@ -146,7 +146,7 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 		}
 		in[i] = replaceAtPath(t, in[i], at[1:], values)
 	default:
-		t.Fatalf("%v leads nowhere", at)
+		t.Fatalf("path %v leads nowhere does not exist in the manifest", at)
 	}
 	return in
 }

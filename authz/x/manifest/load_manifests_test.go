@@ -60,13 +60,13 @@ func TestLoadWalksDirectory(t *testing.T) {
 		names = append(names, p.Name)
 	}
 	if got := strings.Join(names, " "); got != "y z b m" {
-		t.Errorf("read %s", got)
+		t.Errorf(`loaded policies = %q, want "y z b m"`, got)
 	}
 	if len(set.IgnoredInputs) != 3 { // notes.txt, kustomization.yaml, cases.yaml
-		t.Errorf("ignored: %v", set.IgnoredInputs)
+		t.Errorf("IgnoredInputs = ignored: %v, want three", set.IgnoredInputs)
 	}
 	if p := set.Policies[1].FieldLocation("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
-		t.Errorf("at %s", p)
+		t.Errorf("FieldLocation() = at %s, want line 3 of a/z.yml", p)
 	}
 }
 
@@ -87,14 +87,14 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 		Options{Stdin: iotest.ErrReader(errors.New("broken pipe"))})
 	var all Errors
 	if !errors.As(err, &all) || len(all) != 4 {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Load() error = got %v, want four errors", err)
 	}
 	for i, want := range []string{
 		"bad.json:3: document 1: invalid JSON", "empty: no manifests found", "none.yaml: no such file",
 		"standard input: broken pipe",
 	} {
 		if !strings.Contains(all[i].Error(), want) {
-			t.Errorf("%d: %s, want %s", i, all[i], want)
+			t.Errorf("error %d = %s, want %s", i, all[i], want)
 		}
 	}
 	if _, err := Load([]string{"-"}, Options{}); err == nil {
@@ -129,14 +129,14 @@ func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 	} {
 		_, err := Read([]SourceFile{{Name: "x.yaml", Data: []byte(text)}}, Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text[:min(len(text), 60)], err, want)
+			t.Errorf("Read(%q) error = %v, want %s", text[:min(len(text), 60)], err, want)
 		}
 	}
 	merged := "status: {x: &x {name: p}}\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: " +
 		"{<<: *x, namespace: ns}\n"
 	_, err := Read([]SourceFile{{Name: "x.yaml", Data: []byte(merged)}}, Options{})
 	if err != nil {
-		t.Errorf("merge keys: %v", err)
+		t.Errorf("Read() with merge keys failed: merge keys: %v", err)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		if _, err := Load([]string{
 			writeFileTree(t, map[string]string{"p.yaml": buildPolicyYAMLWithName("one"), "wrong.yaml": text}),
 		}, Options{}); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("%s: no error: Load() succeeded, want an error", name)
 		}
 	}
 }
@@ -280,7 +280,7 @@ func TestKustomizationIsBuilt(t *testing.T) {
 		}
 	}
 	if built != 2 {
-		t.Errorf("built %d times", built)
+		t.Errorf("the kustomization was built built %d times times, want 2", built)
 	}
 }
 
@@ -301,7 +301,7 @@ func TestServiceWithoutNamespaceGivesError(t *testing.T) {
 		}
 		if _, err := set.ChooseTarget(TargetOptions{TargetName: "Service/shop/cart"}); (err != nil) != (want != "") ||
 			err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("with namespace %q: %v", namespace, err)
+			t.Errorf("ChooseTarget() with namespace %q: error = %v, want %q", namespace, err, want)
 		}
 	}
 }
@@ -319,7 +319,7 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	})
 	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "has only external resources") {
-		t.Errorf("got %v", err)
+		t.Errorf(`Load() error = got %v, want "has only external resources"`, err)
 	}
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
@@ -328,6 +328,6 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	if _, err := set.ChooseTarget(TargetOptions{TargetName: "Service/shop/cart"}); err == nil ||
 		!strings.Contains(err.Error(), "Service/default/cart is, and "+
 			"a kustomization may change its namespace") {
-		t.Errorf("got %v", err)
+		t.Errorf("ChooseTarget() error = got %v, want a hint that a kustomization may change the namespace", err)
 	}
 }

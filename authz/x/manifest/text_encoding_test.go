@@ -32,7 +32,7 @@ func TestReadTextEncodings(t *testing.T) {
 	for _, file := range []string{"p.yaml", "p.json"} {
 		if _, err := Read([]SourceFile{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil ||
 			!strings.Contains(err.Error(), "UTF-8") {
-			t.Errorf("%s in Latin-1: %v", file, err)
+			t.Errorf("Read() of %s in Latin-1: error = %v, want one about UTF-8", file, err)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestYAMLErrorsNameCopyPastedCharacters(t *testing.T) {
 	} {
 		if _, err := Read([]SourceFile{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
 			!strings.HasPrefix(err.Error(), c.want) {
-			t.Errorf("%q:\n%v, want %s", c.text, err, c.want)
+			t.Errorf("Read(%q) error =\n%v, want %s", c.text, err, c.want)
 		}
 	}
 }

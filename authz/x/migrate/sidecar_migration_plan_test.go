@@ -139,7 +139,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		}
 		differences, err := plan.FindChangedAuthzDecisions()
 		if err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: FindChangedAuthzDecisions() failed: %v", seed, err)
 		}
 		var judges []*proxypath.Evaluator
 		for n := range len(plan.Steps) + 1 {

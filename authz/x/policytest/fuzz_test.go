@@ -19,7 +19,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		cases, err := policytest.Parse("f", []byte(text))
 		if (err == nil) != (len(cases) > 0) {
-			t.Errorf("%d cases, %v", len(cases), err)
+			t.Errorf("Parse() = %d cases, %v, want either cases or an error", len(cases), err)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestRequestHasAllAttributes(t *testing.T) {
 		t.Errorf(`second x-a header = %q, %v, want "2", true`, v, ok)
 	}
 	if _, ok := r.Headers.Header("x-a", 2); ok {
-		t.Error("three lines")
+		t.Error(`Header("x-a", 2) found a third value, want two`)
 	}
 	jwt := r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn")
 	if got := jwt.GetFields()["payload"].GetStructValue().GetFields()["iss"].GetStringValue(); got != "me" {
@@ -71,6 +71,6 @@ func TestShellArgsRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := strings.Join(queryWithAllFields.CheckCommandArgs(), "\n") + "\n"; string(out) != want {
-		t.Errorf("got %q\nwant %q", out, want)
+		t.Errorf("arguments after the shell = %q\nwant %q", out, want)
 	}
 }

@@ -113,13 +113,13 @@ func TestExplainDeniedRequests(t *testing.T) {
 			}
 			w := set.Why(request, c.clauses)
 			if got := reasontext.Explain(w); got != c.want {
-				t.Errorf("\n got %s\nwant %s", got, c.want)
+				t.Errorf("Explain() = %s\nwant %s", got, c.want)
 			}
 			if w.Spent > c.clauses {
 				t.Errorf("looked at %d clauses of %d", w.Spent, c.clauses)
 			}
 			if d := set.Decide(request); d != w.Decision {
-				t.Errorf("decides %v, explains %v", d, w.Decision)
+				t.Errorf("Decide() = %v, want the explained decision %v", d, w.Decision)
 			}
 		})
 	}

@@ -220,11 +220,12 @@ func TestReadLogServiceExports(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			all, stats := readLog(t, traffic.LogReaderOptions{}, c.log)
 			if len(all) != 2*c.times || stats.EntryCount != len(all) || stats.UnparsedLines != 0 {
-				t.Fatalf("%d entries, %+v", len(all), stats)
+				t.Fatalf("readLog() = %d entries, %+v, want %v entries and no unparsed lines",
+					len(all), stats, 2*c.times)
 			}
 			if got := fmt.Sprint(all[0].Method, all[0].Path, all[1].Method,
 				all[1].Path); got != "GET/cart/1?x=1POST/pay" {
-				t.Errorf("got %s", got)
+				t.Errorf("methods and paths = got %s, want GET/cart/1?x=1POST/pay", got)
 			}
 			for _, e := range all {
 				if o, ok := e.ServiceObject(); !ok || o.Name != "cart" || e.Host != "cart:80" {
@@ -246,7 +247,7 @@ func TestReadZtunnelLog(t *testing.T) {
 	all, stats := readLog(t, traffic.LogReaderOptions{},
 		strings.Join([]string{line, strings.Replace(line, "inbound", "outbound", 1), same, denied}, "\n"))
 	if len(all) != 3 || stats.ApplicationLogLineCount != 1 || stats.UnparsedLines != 0 {
-		t.Fatalf("%d entries, %+v", len(all), stats)
+		t.Fatalf("readLog() = %d entries, %+v, want 3 entries and one application line", len(all), stats)
 	}
 	for i, e := range all {
 		if !e.IsTCPConnection || e.Port != 9080 || e.ClientIdentity != "spiffe://cluster.local/ns/default/sa/curl" ||
@@ -390,7 +391,7 @@ func TestFormatOperatorSyntax(t *testing.T) {
 	all, stats := readLog(t, o,
 		`1766221145.154 GET /cart 200 ab12 "a "quoted" note" cart:80 spiffe://cluster.local/ns/web/sa/front outbound|80||cart.shop.svc.cluster.local`)
 	if len(all) != 1 || stats.UnparsedLines != 0 {
-		t.Fatalf("%d entries, %+v", len(all), stats)
+		t.Fatalf("readLog() = %d entries, %+v, want one entry and no unparsed lines", len(all), stats)
 	}
 	if e := all[0]; e.Method != "GET" || e.Path != "/cart" || e.Status != 200 || e.Host != "cart:80" ||
 		e.ClientIdentity != "spiffe://cluster.local/ns/web/sa/front" || e.ServiceHost != "cart.shop.svc.cluster.local" {

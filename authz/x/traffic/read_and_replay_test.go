@@ -139,7 +139,8 @@ func TestNonEntryLinesAreCounted(t *testing.T) {
 	if len(all) != 1 || stats.ApplicationLogLineCount != 4 || stats.UnparsedLines != 4 ||
 		len(stats.UnparsedExamples) != 3 ||
 		stats.UnparsedExamples[0].Line != 6 {
-		t.Errorf("%d entries, %+v", len(all), stats)
+		t.Errorf("readLog() = %d entries, %+v, want 1 entry, 4 application lines and 4 unparsed lines from line 6",
+			len(all), stats)
 	}
 }
 
@@ -156,14 +157,14 @@ func TestReadGzippedLog(t *testing.T) {
 	}
 	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 ||
 		len(stats.TruncatedFiles) != 1 {
-		t.Errorf("%d entries, %+v", len(all), stats)
+		t.Errorf("readLog() = %d entries, %+v, want 1000 entries and one truncated file", len(all), stats)
 	}
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if all, stats := readLog(t, traffic.LogReaderOptions{}, b.String()); len(all) != 1000 ||
 		len(stats.TruncatedFiles) != 0 {
-		t.Errorf("%d entries, %+v", len(all), stats)
+		t.Errorf("readLog() = %d entries, %+v, want 1000 entries and no truncated file", len(all), stats)
 	}
 }
 
@@ -227,7 +228,7 @@ func TestReplayWithMissingAttributes(t *testing.T) {
 			reason = a.Explain()
 		}
 		if a.Decision != c.want || !strings.Contains(reason, c.reason) {
-			t.Errorf("%s: %s %s, want %s %s", c.spec, a.Decision, reason, c.want, c.reason)
+			t.Errorf("%s: Decide() = %s %s, want %s %s", c.spec, a.Decision, reason, c.want, c.reason)
 		}
 	}
 }
@@ -278,7 +279,7 @@ func FuzzRead(f *testing.F) {
 		}
 		if set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(out.String())}},
 			manifest.Options{}); err != nil || len(set.Policies) != len(policies) {
-			t.Errorf("%v in\n%s", err, &out)
+			t.Errorf("reading the generated policies: error = %v, want %v policies in:\n%s", err, len(policies), &out)
 		}
 	})
 }
@@ -341,7 +342,8 @@ func TestReadsMultiLineJSONLogEntries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			all, stats := readLog(t, traffic.LogReaderOptions{}, c.log)
 			if len(all) != c.entries || (len(stats.TruncatedFiles) > 0) != c.cut || stats.UnparsedLines > 0 {
-				t.Errorf("%d entries, %+v", len(all), stats)
+				t.Errorf("readLog() = %d entries, %+v, want %v entries and truncated = %v",
+					len(all), stats, c.entries, c.cut)
 			}
 		})
 	}
@@ -369,7 +371,7 @@ spec:
 	}
 	entries, _ := readLog(t, traffic.LogReaderOptions{}, istioLogLine)
 	if len(entries) != 1 {
-		t.Fatal("no entry")
+		t.Fatalf("readLog() returned %v entries, want 1", len(entries))
 	}
 	p := &traffic.Replayer{Manifests: set}
 	result, err := p.Decide(&entries[0])

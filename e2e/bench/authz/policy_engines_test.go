@@ -32,7 +32,7 @@ func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 	}
 	engine := o.(*authzEngine)
 	if allowed, _ := engine.Decide(RequestAllowedOnlyByLastPolicy); !allowed {
-		t.Fatal("denied")
+		t.Fatal("Decide() denied the request, want it allowed")
 	}
 	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {
 		t.Error("another policy matched")

@@ -97,7 +97,7 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), b.Err())
 	}
 	if p50, p99 := r.Latency.Quantile(0.5), r.Latency.Quantile(0.99); p50 <= 0 || p99 < p50 {
-		t.Errorf("p50 %v, p99 %v", p50, p99)
+		t.Errorf("latency: p50 %v, p99 %v, want 0 < p50 <= p99", p50, p99)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestBackendReadsWholeUploads(t *testing.T) {
 		}
 	}
 	if b.Err() != nil || b.RequestCount() != 5 {
-		t.Errorf("%d requests, error %v", b.RequestCount(), b.Err())
+		t.Errorf("the backend got %d requests, error %v, want 5 requests and no error", b.RequestCount(), b.Err())
 	}
 }
 

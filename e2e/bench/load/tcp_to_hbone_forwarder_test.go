@@ -37,7 +37,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 			body, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close() // already read to EOF
 			if err != nil || len(body) != backend.DefaultBodyLength {
-				t.Errorf("%d bytes, error %v", len(body), err)
+				t.Errorf("body: %d bytes, error %v, want %v bytes", len(body), err, backend.DefaultBodyLength)
 			}
 		})
 	}

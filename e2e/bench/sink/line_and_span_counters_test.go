@@ -44,9 +44,9 @@ func TestSpansCountsPostedSpans(t *testing.T) {
 	}
 	if got := post("/api/v2/spans",
 		`[{"traceId":"1","id":"2"},{"traceId":"1","id":"3"}]`); got != http.StatusAccepted || s.Count() != 2 {
-		t.Errorf("status %d, %d spans", got, s.Count())
+		t.Errorf("POST /api/v2/spans: status %d, %d spans, want 202 and 2 spans", got, s.Count())
 	}
 	if got := post("/elsewhere", `[{"traceId":"1"}]`); got != http.StatusNotFound || s.Count() != 2 {
-		t.Errorf("status %d, %d spans", got, s.Count())
+		t.Errorf("POST /elsewhere: status %d, %d spans, want 404 and still 2 spans", got, s.Count())
 	}
 }

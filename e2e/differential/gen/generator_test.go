@@ -26,7 +26,8 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 			}
 		}
 		if len(s.Filters) > pair.MaxRBACFilters || s.IsNetworkFilter != network {
-			t.Errorf("%d: %d filters, network %v", i, len(s.Filters), s.IsNetworkFilter)
+			t.Errorf("set %d: %d filters, network %v, want at most %v filters and network %v",
+				i, len(s.Filters), s.IsNetworkFilter, pair.MaxRBACFilters, network)
 		}
 		filters += len(s.Filters)
 		if _, err := s.Compile(); err != nil {
@@ -67,7 +68,7 @@ func TestRequestsAreWellFormed(t *testing.T) {
 		for _, r := range w.RandomRequests(w.RandomRBACPolicySet(false), 10) {
 			wire := r.AppendHTTP1(nil, "7")
 			if !head.Match(wire) {
-				t.Fatalf("seed 5, stream %d: %q", i, wire)
+				t.Fatalf("seed 5, stream %d: request = %q, want it well-formed", i, wire)
 			}
 			names := map[string]bool{}
 			for _, l := range r.HeaderLines {

@@ -13,7 +13,7 @@ func listenerByName(t *testing.T, name string) *pair.EnvoyListener {
 	t.Helper()
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == name })
 	if i < 0 {
-		t.Fatalf("no listener %s", name)
+		t.Fatalf("unknown listener no listener %s", name)
 	}
 	return &pair.EnvoyListeners[i]
 }
@@ -43,7 +43,7 @@ func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 			Listener: listenerByName(t, c.listener), Source: peer, Destination: peer,
 		}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
-			t.Errorf("%s %q: %s, want %s", c.listener, c.forwarded, got, c.want)
+			t.Errorf("%s with XFF %q: RemoteIP = %s, want %s", c.listener, c.forwarded, got, c.want)
 		}
 	}
 }
@@ -67,14 +67,14 @@ func TestToAuthzRequest(t *testing.T) {
 	}
 	for i, want := range []string{"1", "2"} {
 		if got, ok := view.Headers.Header("x-a", i); !ok || got != want {
-			t.Errorf("x-a %d: %q, %v", i, got, ok)
+			t.Errorf(`Header("x-a", %d) = %q, %v, want %q`, i, got, ok, want)
 		}
 	}
 	if _, ok := view.Headers.Header("x-a", 2); ok {
 		t.Error("a third x-a")
 	}
 	if v, ok := view.FilterState.FilterState(authz.PeerPrincipal); !ok || v != "spiffe://x" {
-		t.Errorf("principal %q", v)
+		t.Errorf("peer principal = principal %q, want spiffe://x", v)
 	}
 	r.RequestTarget = "/%00"
 	if _, ok := r.ToAuthzRequest(c, 80); ok {
@@ -88,6 +88,6 @@ func TestAppendHTTP1(t *testing.T) {
 	}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
 	if got := string(r.AppendHTTP1(nil, "3")); got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("AppendHTTP1() = %q, want %q", got, want)
 	}
 }

@@ -38,6 +38,6 @@ panic: a sidecar was wanted
 		t.Fatal(err)
 	}
 	if got := r.OutcomesByTestName(); !maps.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("OutcomesByTestName() = %v, want %v", got, want)
 	}
 }

@@ -68,7 +68,7 @@ func TestRewriteBootstrap(t *testing.T) {
 	agent, bootstrap, err := rewriteBootstrap([]byte(file))
 	want := `{"bootstrap_extensions":[{"name":"kept"}],"pipe":{"path":"etc/istio/proxy/XDS.stock"}}`
 	if err != nil || agent != "etc/istio/proxy/XDS" || string(bootstrap) != want {
-		t.Errorf("%s, %s, %v, want %s", agent, bootstrap, err, want)
+		t.Errorf("rewritten agent address and bootstrap = %s, %s, %v, want %s", agent, bootstrap, err, want)
 	}
 	if _, _, err := rewriteBootstrap([]byte(`{}`)); err == nil {
 		t.Error("a bootstrap without the agent's socket was taken")

@@ -111,7 +111,7 @@ func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
 			return
 		}
 		if sent > StreamWindowBytes {
-			t.Fatal("no credit")
+			t.Fatalf("sent %v bytes without a WINDOW_UPDATE, want one within the stream window", sent)
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 		"127.0.0.2:8080",
 	} {
 		if !strings.Contains(string(text), yes) {
-			t.Errorf("%s is missing", yes)
+			t.Errorf("the bootstrap does not contain %s is missing", yes)
 		}
 	}
 }

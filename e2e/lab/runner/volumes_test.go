@@ -28,11 +28,11 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
-		t.Errorf("first files: %q", got)
+		t.Errorf(`initial file contents = first files: %q, want "onet"`, got)
 	}
 	link, err := os.Readlink(filepath.Join(dir, volumeDataSymlink))
 	if err != nil || link != "..1" {
-		t.Errorf("..data -> %q, %v", link, err)
+		t.Errorf("Readlink(..data) = ..data -> %q, %v, want ..1", link, err)
 	}
 
 	// Writing the same contents again keeps the version, and different contents
@@ -74,11 +74,11 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 
 	got, err := source.read(ctx, configMap("root", false))
 	if err != nil || string(got["root-cert.pem"]) != "PEM" || len(got) != 2 {
-		t.Errorf("whole ConfigMap: %v, %v", got, err)
+		t.Errorf("read() of the whole ConfigMap = whole ConfigMap: %v, %v, want both keys", got, err)
 	}
 	got, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "other", Path: "a/b"}))
 	if err != nil || string(got["a/b"]) != "o" || len(got) != 1 {
-		t.Errorf("picked key: %v, %v", got, err)
+		t.Errorf("read() of one key = picked key: %v, %v, want only a/b", got, err)
 	}
 	if _, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "none", Path: "x"})); err == nil {
 		t.Error("read() of a missing key succeeded, want an error")
@@ -87,10 +87,10 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 		t.Error("read() of a missing ConfigMap succeeded, want an error")
 	}
 	if got, err = source.read(ctx, configMap("gone", true)); err != nil || len(got) != 0 {
-		t.Errorf("optional ConfigMap: %v, %v", got, err)
+		t.Errorf("read() of a missing optional ConfigMap = optional ConfigMap: %v, %v, want no files", got, err)
 	}
 	if got, err = source.read(ctx, corev1.VolumeSource{}); err != nil || got != nil {
-		t.Errorf("empty volume: %v, %v", got, err)
+		t.Errorf("read() of an empty volume = empty volume: %v, %v, want nil", got, err)
 	}
 	if _, err = source.read(ctx, corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{}}); err == nil {
 		t.Error("read() of a hostPath volume succeeded, want an error")

@@ -85,7 +85,7 @@ func TestNextHopForEachDestinationKind(t *testing.T) {
 	} {
 		got, err := newTestMeshConfig().NextHop(netip.MustParseAddrPort(to))
 		if got != want || (err == nil) != (want != OutboundRoute{}) {
-			t.Errorf("%s: %+v, %v, want %+v", to, got, err, want)
+			t.Errorf("NextHop(%s) = %+v, %v, want %+v", to, got, err, want)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestLookupHostResolvesServices(t *testing.T) {
 		"any.name.example.com": {netip.MustParseAddr("10.97.0.0")},
 	} {
 		if got, ok := newTestMeshConfig().LookupHost(host); !slices.Equal(got, want) || ok != (want != nil) {
-			t.Errorf("%s: %v, %v, want %v", host, got, ok, want)
+			t.Errorf("LookupHost(%q) = %v, %v, want %v", host, got, ok, want)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	_ = resp.Body.Close() // the body is empty
 	if resp.StatusCode != http.StatusTeapot {
-		t.Errorf("status %s", resp.Status)
+		t.Errorf("status = status %s, want 418", resp.Status)
 	}
 	if authority, peers := <-authorities,
 		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {

@@ -233,7 +233,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := io.ReadFull(c, buffer); err != nil || string(buffer) != "ping" {
-			t.Errorf("echo %q, %v", buffer, err)
+			t.Errorf(`echo = echo %q, %v, want "ping"`, buffer, err)
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)

@@ -562,7 +562,7 @@ func logEntriesByPort(t *testing.T, s *sidebyside.ProxyUnderTest) map[int]jsonOb
 	for _, line := range readLogLines(t, logFile(s)) {
 		var o jsonObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
-			t.Fatalf("not JSON: %v: %s", err, line)
+			t.Fatalf("log line is not JSON: not JSON: %v: %s", err, line)
 		}
 		n, _ := o["port"].(float64)
 		port := int(n)

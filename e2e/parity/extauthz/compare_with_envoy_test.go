@@ -265,7 +265,7 @@ func sendAllRequests(
 			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
 			o, err := sendRequest(client, hostForCase(i), request, id)
 			if err != nil {
-				t.Errorf("%s: %s: %v; through ours: %t", c.Name, request, err, isWaypoint)
+				t.Errorf("%s: request %s failed (waypoint = %t): %v", c.Name, request, isWaypoint, err)
 				o = map[string]string{}
 			}
 			if o["asked"] = authz.receivedRequests()[id]; isWaypoint {

@@ -118,7 +118,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 						want = "closed"
 					}
 					if got := sendInitialBytesOnTunnel(t, s, c.firstBytes); got != want {
-						t.Errorf("%s, %s, %s: %s, want %s", s.Name, action, c.title, got, want)
+						t.Errorf("%s, %s, %s: result = %s, want %s", s.Name, action, c.title, got, want)
 					}
 				})
 			}

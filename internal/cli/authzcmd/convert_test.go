@@ -46,8 +46,8 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 			for _, p := range decompile.RecoverPolicies(rbacFilters(&set.FilterChains[i])) {
 				policies++
 				if p.FailureReason != "" {
-					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.FilterChains[i], p.Namespace, p.Name,
-						p.FailureReason)
+					t.Errorf("%s: %s: failed to recover policy %s/%s: %s",
+						file, &set.FilterChains[i], p.Namespace, p.Name, p.FailureReason)
 				}
 			}
 		}

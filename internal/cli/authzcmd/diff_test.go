@@ -94,7 +94,7 @@ spec:
 `)
 	out, code := runForStdout(t, "diff", "old dir", "new", "-o", "json")
 	if code != exitDenied {
-		t.Fatalf("exit %d: %s", code, out)
+		t.Fatalf("exit code = %d, want %v; output: %s", code, exitDenied, out)
 	}
 	var report struct {
 		Differences []struct {
@@ -128,7 +128,7 @@ spec:
 		}
 	}
 	if !slices.Equal(protocols, []string{"HTTP", "TCP"}) || changes < 5 {
-		t.Errorf("%v, %d changes: %s", protocols, changes, out)
+		t.Errorf("diff covers %v with %d changes, want HTTP and TCP with at least 5: %s", protocols, changes, out)
 	}
 }
 
@@ -156,14 +156,14 @@ func TestDiffComparesEachOverlay(t *testing.T) {
 	out, code := runForStdout(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
 	if code != exitDenied || !strings.HasPrefix(out, "# With prod, test\n") ||
 		strings.Count(out, "### Gains access") != 1 {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("exit code = %d, want %v and one section for prod and test; output: %s", code, exitDenied, out)
 	}
 	// An old input without overlays has one variant, which is compared with
 	// each new overlay.
 	out, code = runForStdout(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
 	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") ||
 		!strings.Contains(out, "shop/own was added") {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("exit code = %d, want %v and a section per overlay; output: %s", code, exitDenied, out)
 	}
 }
 
@@ -223,6 +223,6 @@ func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	out, code := runForStdout(t, "diff", before, after)
 	if code != exitDenied || !strings.Contains(out, "1 decision change found") ||
 		!strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("exit code = %d, want %v and one denial of web/front; output: %s", code, exitDenied, out)
 	}
 }

@@ -42,7 +42,7 @@ func TestLintSARIFOutput(t *testing.T) {
 	writeFile(t, "policies of shop/100%.yaml", flawedPolicyYAML)
 	out, code := runForStdout(t, "lint", "policies of shop", "-o", "sarif")
 	if code != exitDenied {
-		t.Fatalf("exit code %d: %s", code, out)
+		t.Fatalf("exit code = %d, want %v; output: %s", code, exitDenied, out)
 	}
 	d := json.NewDecoder(strings.NewReader(out))
 	d.DisallowUnknownFields()
@@ -67,14 +67,14 @@ func TestLintSARIFOutput(t *testing.T) {
 		levels[r.Level] = true
 		at := r.Locations[0].PhysicalLocation
 		if uri := *at.ArtifactLocation.URI; uri != "policies%20of%20shop/100%25.yaml" || *at.Region.StartLine < 4 {
-			t.Errorf("%s at %s:%d", *r.RuleID, uri, *at.Region.StartLine)
+			t.Errorf("%s is at %s:%d, want an escaped URI and line 4 or later", *r.RuleID, uri, *at.Region.StartLine)
 		}
 		if rule := report.Runs[0].Tool.Driver.Rules[r.RuleIndex]; *rule.ID != *r.RuleID {
 			t.Errorf("finding of %s names the rule %s", *r.RuleID, *rule.ID)
 		}
 	}
 	if !levels["error"] || !levels["note"] {
-		t.Errorf("levels %v", levels)
+		t.Errorf("levels = levels %v, want error and note", levels)
 	}
 	writeFile(t, "good.yaml", strings.ReplaceAll(flawedPolicyYAML, `["/dex/**", "/a", "/a*"]`,
 		`[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])
@@ -125,7 +125,7 @@ spec:
 	out, code := runForStdout(t, "diff", "old.yaml", "new.yaml", "-o", "markdown")
 	gains, losses := strings.Index(out, "### Gains access"), strings.Index(out, "### Loses access")
 	if code != exitDenied || gains < 0 || losses < gains {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("exit code = %d, want %v and gains before losses; output: %s", code, exitDenied, out)
 	}
 	for line := range strings.Lines(out) {
 		if strings.HasPrefix(line, "| ") && strings.Count(strings.ReplaceAll(line, `\|`, ""), "|") != 6 {
@@ -154,7 +154,8 @@ func TestPreCommitHooks(t *testing.T) {
 		words := strings.Fields(h.Entry)
 		if out, code := runForStdout(t, slices.Concat(words[2:], h.Args)...); code != exitDenied ||
 			!strings.Contains(out, "policies/a.yaml:7: error") {
-			t.Errorf("%s: exit code %d: %s", h.Entry, code, out)
+			t.Errorf("%s: exit code = %d, want %v and an error at policies/a.yaml:7; output: %s",
+				h.Entry, code, exitDenied, out)
 		}
 	}
 }

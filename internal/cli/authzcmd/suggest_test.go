@@ -69,18 +69,18 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 		access := file("access.log", log.String())
 		out, code := runAuthz(t, "suggest", "--least", "3", access)
 		if code != 0 {
-			t.Fatalf("seed %d: suggest: %d\n%s", seed, code, out)
+			t.Fatalf("seed %d: exit code of suggest = %d, want 0:\n%s", seed, code, out)
 		}
 		policies := file("seen.yaml", out)
 		if found, code := runAuthz(t, "lint", policies); code != 0 {
-			t.Errorf("seed %d: lint:\n%s%s", seed, found, out)
+			t.Errorf("seed %d: lint rejects the suggested policies:\n%s%s", seed, found, out)
 		}
 		if !strings.Contains(out, "#   1 request: PATCH /admin from cluster.local/ns/web/sa/stranger") {
 			t.Errorf("seed %d: the odd request is not named:\n%s", seed, out)
 		}
 		if replayed, _ := runAuthz(t, "replay", "-f", policies,
 			access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
-			t.Errorf("seed %d: replay:\n%s\n%s", seed, replayed, out)
+			t.Errorf("seed %d: replay printed:\n%s\nwant 400 allowed and 1 denied with:\n%s", seed, replayed, out)
 		}
 		for range 12 {
 			c, want := w.randomCall(patterns), 0
@@ -155,6 +155,6 @@ func TestReplayInfersWaypointIdentity(t *testing.T) {
 	}
 	if out, code := runAuthz(t, "replay", "-f", mesh, log); code != exitOK ||
 		!strings.Contains(out, "1 request: 1 allowed") {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("exit code = %d, want 0 and one allowed request; output: %s", code, out)
 	}
 }

@@ -139,6 +139,6 @@ func TestTextGroupsServices(t *testing.T) {
 services: 5 in total, 0 unchanged, 5 with differences, 0 failing closed
 `
 	if got := r.Text(); got != want {
-		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+		t.Errorf("Text() =\n%s\nwant:\n%s", got, want)
 	}
 }

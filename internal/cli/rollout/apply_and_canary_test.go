@@ -63,7 +63,7 @@ func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
 		var o kubeObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
-			t.Fatalf("%v in %s", err, line)
+			t.Fatalf("parse error: %v; input:\n%s", err, line)
 		}
 		if o.Kind == "Namespace" {
 			f.Namespace = o
@@ -177,13 +177,14 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				}
 				if leaves := f.formatWaypointsOfTestService() != "" &&
 					next.formatWaypointsOfTestService() == ""; (len(lost) > 0) != leaves {
-					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
+					t.Errorf("%s (from %q): %s reports the unenforced policies %v, want some = %v",
+						story, start, command, lost, leaves)
 				}
 				f = next
 			}
 			if labels := fmt.Sprint(f.Services[0].Metadata); strings.HasSuffix(story, "delete: START") &&
 				strings.Contains(labels, "cart-waypoint") {
-				t.Errorf("%s leaves %s", story, labels)
+				t.Errorf("metadata after %s = %s, want no mention of cart-waypoint", story, labels)
 			}
 		}
 	}
@@ -243,7 +244,7 @@ annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight-
 label serviceentry.networking.istio.io entry -n shop --overwrite istio.io/use-waypoint-
 label namespace web --overwrite istio.io/use-waypoint- istio.io/use-waypoint-namespace-
 delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want {
-		t.Errorf("%v\n got %s\nwant %s", err, got, want)
+		t.Errorf("error = %v, commands:\n%s\nwant:\n%s", err, got, want)
 	}
 }
 
@@ -269,7 +270,7 @@ kubectl label service cart -n shop --overwrite istio.io/use-waypoint=cart-waypoi
 kubectl label service all -n shop --overwrite istio.io/use-waypoint=cart-waypoint
 until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done
 until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
-		t.Errorf("got\n%s", strings.Join(got, "\n"))
+		t.Errorf("commands:\ngot\n%s\nwant:\n%v", strings.Join(got, "\n"), want)
 	}
 	if !strings.Contains(steps[0].StdinManifest, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
 		!strings.Contains(notes[0], "also selects pods of service "+
@@ -297,7 +298,7 @@ func TestGatewayGetsRevisionLabel(t *testing.T) {
 		steps, _, err := Apply(f, o)
 		if err != nil ||
 			!slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
-			t.Errorf("no %s: %v %+v", want, err, steps)
+			t.Errorf("Apply() = %+v, %v, want a manifest with %s", steps, err, want)
 		}
 	}
 }
@@ -321,7 +322,7 @@ func TestWaypointName(t *testing.T) {
 	for _, name := range []string{long, "7up", "a.b", "none"} {
 		if _, _, err := Apply(shopNamespaceState(t, ""),
 			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
-			t.Errorf("%s is taken", name)
+			t.Errorf("Apply() with the name %q succeeded, want an error", name)
 		}
 	}
 }
@@ -364,7 +365,7 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		steps, _, err := Apply(f,
 			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
-			t.Errorf("%s: got %s\nwant %s", owner, got, want)
+			t.Errorf("owner %s: commands = %s\nwant %s", owner, got, want)
 		}
 	}
 }

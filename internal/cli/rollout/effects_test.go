@@ -184,7 +184,7 @@ func TestStatusChecksPolicies(t *testing.T) {
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint"}
 		r.checkPolicies(shopNamespaceState(t, "waypoint", c.policy), []*proxyStatus{{ready: true, policies: loaded}})
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
-			t.Errorf("%s: got %q, want %q\n%+v", c.name, got, c.want, r.Checks)
+			t.Errorf("%s: failures and warnings = %q, want %q\n%+v", c.name, got, c.want, r.Checks)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
 		r.checkEnvoyFilterVersions(stateWithVersionedFilter(t, c.istiod, c.expression),
 			[]*proxyStatus{replica, replica}, func(string) string { return "pin" })
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: failures and warnings = %q, want %q", c, got, c.want)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestApplyDependsOnRelease(t *testing.T) {
 			got += s.StdinManifest
 		}
 		if !strings.Contains(got, c.want) {
-			t.Errorf("%+v: got %s", c, got)
+			t.Errorf("%+v: Apply() = %s, want it to contain %q", c, got, c.want)
 		}
 	}
 }

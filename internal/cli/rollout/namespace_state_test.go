@@ -92,7 +92,7 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
-		t.Fatalf("%d steps: %v", len(steps), err)
+		t.Fatalf("Apply() = %d steps, %v, want at least 5", len(steps), err)
 	}
 	for i := range steps {
 		fails := fmt.Sprintf("step-%d", i)

@@ -78,7 +78,7 @@ func TestStatusDetectsWrongImage(t *testing.T) {
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
 		r.checkWaypointPods(gateway, c.workload)
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
-			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+			t.Errorf("%s: failures and warnings = %q, want %q", c.name, got, c.want)
 		}
 	}
 }

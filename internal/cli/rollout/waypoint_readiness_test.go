@@ -178,7 +178,7 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 		}
 		f = stateAfterSteps(t, f, steps)
 		if got := strings.Join(append(states, f.formatWaypointsOfTestService()), " | "); got != c.want {
-			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
+			t.Errorf("at %d%%: states = %q, want %q", c.percent, got, c.want)
 		}
 	}
 }

@@ -83,10 +83,10 @@ func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	}
 	good := newCSRRequest(t, waypointIdentity)
 	if _, err := c.CreateCertificate(context.Background(), good); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("no token: %v", err)
+		t.Errorf("CreateCertificate() without a token = no token: %v, want Unauthenticated", err)
 	}
 	if _, err := c.CreateCertificate(withToken("made up"), good); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("unknown token: %v", err)
+		t.Errorf("CreateCertificate() with an unknown token = unknown token: %v, want Unauthenticated", err)
 	}
 	block, _ := pem.Decode([]byte(good.GetCsr()))
 	block.Bytes[len(block.Bytes)-1] ^= 1 // corrupt the signature

@@ -92,7 +92,7 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 			w.ClusterID != clusterID || w.WorkloadName != p.WorkloadName || w.WorkloadType.String() != "pod" ||
 			w.Identity() != p.ServiceAccount.Principal() ||
 			len(w.Addresses) != 1 || w.Addresses[0] != p.IP {
-			t.Errorf("%s became %+v", p.Name, w)
+			t.Errorf("decoded workload = %+v, want the fields of pod %s", w, p.Name)
 		}
 	}
 }

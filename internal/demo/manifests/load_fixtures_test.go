@@ -21,7 +21,7 @@ func TestLoadFixtures(t *testing.T) {
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no fixtures", err)
+		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {

@@ -62,7 +62,8 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 			if c.user == "" {
 				if action != filter.Stop || r.Status != 401 || r.ResponseCodeDetails != c.details ||
 					!strings.HasPrefix(r.Headers[1], `Basic realm="`) {
-					t.Errorf("action %v, reply %+v", action, r)
+					t.Errorf("action %v, reply %+v, want Stop and a 401 with %v and a Basic challenge",
+						action, r, c.details)
 				}
 				return
 			}

@@ -33,7 +33,7 @@ func TestOversizedBodyIsRejected(t *testing.T) {
 			got = r.Status
 		}
 		if got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: status = %d, want %d", c.name, got, c.want)
 		}
 	}
 }

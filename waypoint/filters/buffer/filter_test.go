@@ -44,7 +44,7 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 			}
 			action := f.Request(x)
 			if r := x.TakePendingLocalReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
-				t.Errorf("action %v, reply %+v", action, r)
+				t.Errorf("action %v, reply %+v, want status %v", action, r, c.status)
 			}
 			if c.length != "" && x.BodyLimit() > 10 {
 				t.Errorf("later filters get a body limit of %d, want the buffer filter's", x.BodyLimit())

@@ -83,7 +83,8 @@ func TestSimpleRequestFilters(t *testing.T) {
 			got += " " + strings.ReplaceAll(string(b), " ", "")
 		}
 		if got != test.want {
-			t.Errorf("%s %s %s %s: %s, want %s", test.method, test.path, test.header, test.body, got, test.want)
+			t.Errorf("%s %s %s %s: result = %s, want %s",
+				test.method, test.path, test.header, test.body, got, test.want)
 		}
 	}
 }

@@ -85,10 +85,10 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	filters, m := newTestRegistry()
 	p, report := config.New(config.Options{FilterRegistry: filters}).Compile(loadIstiodSamples(t))
 	for _, r := range report.FailClosedResources {
-		t.Errorf("refused: %s: %s", r.KindAndName, r.Reason)
+		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 	for _, n := range report.Notes {
-		t.Errorf("note: %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about note: %s: %s", n.ResourceKindAndName, n.Text)
 	}
 	outerChain := p.Listeners[0].Chain
 	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
@@ -148,7 +148,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 			}
 		}
 		if got != want {
-			t.Errorf("%s: %q, want %q", method, got, want)
+			t.Errorf("%s: result = %q, want %q", method, got, want)
 		}
 		for _, f := range chain.HTTP.Filters {
 			if f, ok := f.HTTPFilter.(filter.RequestEndObserver); ok {
@@ -166,7 +166,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		}
 	}
 	if denied != "rbac_access_denied_matched_policy[none]" {
-		t.Errorf("TCP: %q", denied)
+		t.Errorf("TCP denial details = TCP: %q, want rbac_access_denied_matched_policy[none]", denied)
 	}
 	if c.ClientWorkload != sampleClientWorkload {
 		t.Errorf("the client is %+v", c.ClientWorkload)

@@ -99,7 +99,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 		for range 2 { // the second pass reuses the encoder
 			x, h := roundTrip(t, chain, library, -1)
 			if got, _ := h.Get("content-encoding"); got != library {
-				t.Fatalf("%s: content-encoding %q", library, got)
+				t.Fatalf("content-encoding = %q, want %s", got, library)
 			}
 			body := GetFakeCallbacks(x).BodyFilters[0]
 			in, out := io.Pipe()
@@ -124,7 +124,8 @@ func TestEachChunkIsFlushed(t *testing.T) {
 				b, err := body.Data([]byte(p), trailers)
 				b = bytes.Clone(b) // the reader may consume part of it later
 				if err != nil || len(b) > len(p)+100 {
-					t.Fatalf("%s: %d bytes become %d (%v)", library, len(p), len(b), err)
+					t.Fatalf("%s: %d bytes compressed to %d (error: %v), want at most 100 more",
+						library, len(p), len(b), err)
 				}
 				go func() {
 					_, err := out.Write(b)
@@ -133,11 +134,11 @@ func TestEachChunkIsFlushed(t *testing.T) {
 					}
 				}()
 				if got := <-read; got != p {
-					t.Fatalf("%s: %.50q, want %.50q", library, got, p)
+					t.Fatalf("%s: decompressed chunk = %.50q, want %.50q", library, got, p)
 				}
 			}
 			if err := <-read; err != "<nil>" {
-				t.Errorf("%s: the end: %s", library, err)
+				t.Errorf("%s: error at the end of the stream = %s, want nil", library, err)
 			}
 			callFinishOnFilters(chain, x)
 		}
@@ -202,7 +203,7 @@ func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
 	} {
 		x, h := roundTrip(t, chain, "gzip", c.length, c.headers...)
 		if got := headerValue(h, "x-envoy-compression-status"); got != c.want {
-			t.Errorf("%v: %q, want %q", c, got, c.want)
+			t.Errorf("%v: x-envoy-compression-status = %q, want %q", c, got, c.want)
 		}
 		callFinishOnFilters(chain, x)
 	}
@@ -216,7 +217,7 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	x := New("POST", "/", "content-type: text/plain")
 	GetFakeCallbacks(x).Body, GetFakeCallbacks(x).MemoryBudgetExhausted = []byte("some"), true
 	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
-		t.Error("without memory")
+		t.Error("the body is compressed without free memory, want it unchanged")
 	}
 	callFinishOnFilters([]filter.HTTPFilter{f}, x)
 

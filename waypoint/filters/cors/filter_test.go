@@ -172,7 +172,7 @@ func TestOriginMatchers(t *testing.T) {
 		}
 		for _, o := range c.disallowed {
 			if p.allowsOrigin(o) {
-				t.Errorf("%s allows %s", c.matcher, o)
+				t.Errorf("matcher %s: allowsOrigin(%s) = true, want false", c.matcher, o)
 			}
 		}
 	}
@@ -181,12 +181,12 @@ func TestOriginMatchers(t *testing.T) {
 func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	for _, m := range []string{`{"custom":{"name":"x"}}`, `{"safe_regex":{"regex":"("}}`} {
 		if _, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+m+`]}`)); err == nil {
-			t.Errorf("%s compiled", m)
+			t.Errorf("compiling %s compiled succeeded, want an error", m)
 		}
 	}
 	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{},
 		`{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
 	if err != nil || len(p.ConfigWarnings()) != 1 {
-		t.Errorf("notes %q, error %v", p.ConfigWarnings(), err)
+		t.Errorf("compile(): warnings = %q, error = %v, want one warning", p.ConfigWarnings(), err)
 	}
 }

@@ -212,7 +212,7 @@ func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 		decompressed, callbacks := c.startRequest(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
 		p := make([]byte, 100)
 		if n, err := decompressed.Read(p); string(p[:n]) != "event" || err != nil {
-			t.Errorf("%s: Read = %q, %v", c.name, p[:n], err)
+			t.Errorf(`%s: Read = %q, %v, want "event"`, c.name, p[:n], err)
 		}
 		if budget.HeldBytes() == 0 {
 			t.Errorf("%s: no memory is reserved", c.name)
@@ -253,7 +253,7 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" +
 			value("accept-encoding"); got != c.want {
-			t.Errorf("%s %q: got %q, want %q", c.settings, c.headers, got, c.want)
+			t.Errorf("%s %q: headers = %q, want %q", c.settings, c.headers, got, c.want)
 		}
 	}
 }

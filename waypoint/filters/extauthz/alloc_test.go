@@ -18,9 +18,9 @@ func TestUnmatchedRequestsDoNotAllocate(t *testing.T) {
 	x := New("GET", "/")
 	if n := testing.AllocsPerRun(1000, func() {
 		if f.Request(x) != filter.Continue {
-			t.Fatal("denied")
+			t.Fatal("Request() did not return Continue")
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }

@@ -94,7 +94,7 @@ func TestCheckResponseIsApplied(t *testing.T) {
 	} {
 		w.setResponse(c.response)
 		if got := runFilterAndFormatResult(w.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
-			t.Errorf("%s%s:\n got %s\nwant %s", c.response, c.config, got, c.want)
+			t.Errorf("%s%s: result = %s\nwant %s", c.response, c.config, got, c.want)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestAllowedQueryCharacters(t *testing.T) {
 	}
 	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +
 		"`abcdefghijklmnopqrstuvwxyz{|}~"; plain.String() != want {
-		t.Errorf("%q, want %q", plain.String(), want)
+		t.Errorf("safe query characters = %q, want %q", plain.String(), want)
 	}
 	if want := "*-.0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"; strict.String() != want {
 		t.Errorf("validated: %q, want %q", strict.String(), want)
@@ -214,7 +214,8 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	earlier := telemetry.At(time.Millisecond)
 	x.Record.Wanted, x.Record.Timing.PolicyStart = telemetry.WantPolicyTime, earlier
 	if f.Request(x); x.Record.Timing.PolicyStart != earlier || x.Record.Timing.PolicyEnd <= earlier {
-		t.Errorf("from %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
+		t.Errorf("policy time = %v to %v, want the start %v and a later end",
+			x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd, earlier)
 	}
 }
 

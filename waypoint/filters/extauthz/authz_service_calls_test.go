@@ -198,14 +198,15 @@ func TestPrincipalsFromTLS(t *testing.T) {
 		}
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue ||
 			w.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
-			t.Fatal("refused")
+			t.Fatal("the check was denied, want it allowed")
 		}
 		checks := w.requests()
 		for _, q := range checks[len(checks)-2:] {
 			from, to := q.GetAttributes().GetSource(), q.GetAttributes().GetDestination()
 			if from.GetPrincipal() != "spiffe://client" || to.GetPrincipal() != "spiffe://server" ||
 				from.GetCertificate() != want {
-				t.Errorf("%s: from %v to %v", config, from, to)
+				t.Errorf("%s: source = %v, destination = %v, want the TLS principals and certificate %q",
+					config, from, to, want)
 			}
 		}
 	}
@@ -245,7 +246,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 			t.Fatalf("%s: Request() replied %+v, want Continue", c.config, x.TakePendingLocalReply())
 		}
 		if got := <-checks; got != c.want {
-			t.Errorf("%s: %s, want %s", c.config, got, c.want)
+			t.Errorf("%s: check request = %s, want %s", c.config, got, c.want)
 		}
 	}
 }
@@ -266,7 +267,7 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 			`,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
 		got := x.Metadata.NamespaceAsStruct(metadataNamespace).AsMap()
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
-			t.Errorf("%d: metadata %v", status, got)
+			t.Errorf("status %d: metadata = %v, want x-a and x-b", status, got)
 		}
 		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers,
 			headersToRemoveHeader) {

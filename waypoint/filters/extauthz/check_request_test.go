@@ -68,11 +68,11 @@ func TestCheckRequestAttributes(t *testing.T) {
 		return strings.Join(slices.Sorted(slices.Values(got)), " ")
 	}
 	if got := sentAttributes(""); got != "" {
-		t.Errorf("by default: %s", got)
+		t.Errorf("optional attributes by default = %q, want none", got)
 	}
 	if got := sentAttributes(
 		`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`); got != "SNI metadata route typed" {
-		t.Errorf("all: %s", got)
+		t.Errorf(`optional attributes = %q, want "SNI metadata route typed"`, got)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestConnectionCheckAttributes(t *testing.T) {
 		c.Metadata.SetString("mine", "key", "value")
 		if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 ||
 			c.PendingExtAuthzChecks[0].CallService(t.Context()) != nil {
-			t.Fatal("refused")
+			t.Fatal("the check was denied, want it allowed")
 		}
 		checks := w.requests()
 		a := checks[len(checks)-1].GetAttributes()
@@ -141,7 +141,7 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 		conn := New("GET", "/").Conn
 		f.Connect(conn)
 		if passes := conn.PendingExtAuthzChecks[0].CallService(t.Context()) == nil; passes != c.passes {
-			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
+			t.Errorf("%s%s %s: allowed = %t, want %v", c.cluster, c.config, c.response, passes, c.passes)
 		}
 		if strings.Contains(c.counted, "failure_mode_allowed") && len(w.deps.ExternalServiceOutages.Problems()) != 1 {
 			t.Errorf("%s%s %s: no problem is reported, want service_down", c.cluster, c.config, c.response)
@@ -197,7 +197,7 @@ func TestMutationRules(t *testing.T) {
 			got, _ = x.Request.Get("x-a")
 		}
 		if got != c.want {
-			t.Errorf("%s %s: %q, want %q", c.rules, c.response, got, c.want)
+			t.Errorf("%s %s: result = %q, want %q", c.rules, c.response, got, c.want)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 		if _, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+
 				config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v; want %q", config, err, want)
+			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthz{}} {

@@ -56,7 +56,7 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
 		if r := x.TakePendingLocalReply(); passed != (want.details == "") || r.ResponseCodeDetails != want.details ||
 			r.Status != want.client {
-			t.Errorf("%d: passed %v, %+v", status, passed, r)
+			t.Errorf("status %d: allowed = %v with reply %+v, want %+v", status, passed, r, want)
 		}
 		if got := filterWithHTTPService(t, service,
 			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {

@@ -60,7 +60,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	} {
 		c := ParseJSON(t, &authzv3.ExtAuthz{}, "{"+config+"}")
 		if f, err := NewHTTPFilterCompiler(o).New("authz", c); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("{%s}: %v, %v; want %q", config, f, err, want)
+			t.Errorf("compiling %s = %v, %v; want %q", config, f, err, want)
 		}
 	}
 	for config, want := range map[string]string{
@@ -71,7 +71,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 			config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v; want %q", config, err, want)
+			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthzPerRoute{}, &networkv3.ExtAuthz{}} {
@@ -86,7 +86,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		if _, err := NewNetworkFilterCompiler(o).New("authz",
 			ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v; want %q", config, err, want)
+			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}
 }

@@ -249,7 +249,7 @@ func TestShadowMode(t *testing.T) {
 	c := New("GET", "/").Conn
 	f.Connect(c)
 	if d := c.PendingExtAuthzChecks[0].CallService(t.Context()); d != nil {
-		t.Errorf("a connection: %+v", d)
+		t.Errorf("CallService() in shadow mode = a connection: %+v, want no denial", d)
 	}
 
 	ended, stop := context.WithCancel(t.Context())
@@ -358,7 +358,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
-		t.Fatalf("%d questions", len(c.PendingExtAuthzChecks))
+		t.Fatalf("Connect() queued %d questions checks, want 1 and no denial", len(c.PendingExtAuthzChecks))
 	}
 	q := c.PendingExtAuthzChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)

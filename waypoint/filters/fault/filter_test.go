@@ -78,7 +78,7 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	r := newFixture(t)
 	x, a := r.sendRequest(t, `{"abort":{"http_status":418,`+hundredPercentJSON+`},"filter_metadata":{"why":"test"}}`)
 	if a != filter.Stop {
-		t.Fatal("not aborted")
+		t.Fatalf("Request() = %v, want Stop", a)
 	}
 	got := x.TakePendingLocalReply()
 	if got.Status != 418 || got.Body != "fault filter abort" || got.ResponseCodeDetails != "fault_filter_abort" ||
@@ -109,14 +109,14 @@ func TestDelayThenAbort(t *testing.T) {
 		hundredPercentJSON + `}}`
 	x, a := r.sendRequest(t, config)
 	if a != filter.Stop || r.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
-		t.Errorf("%v after %v, flags %v", a, r.totalDelay, x.Record.Flags)
+		t.Errorf("Request() = %v after %v, flags %v, want Stop after 2s with DI,FI", a, r.totalDelay, x.Record.Flags)
 	}
 	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
 	r.faultFilter.Finish(x)
 	// A client that disconnects during the delay gets no abort reply.
 	r.clientDisconnected = true
 	if x, a = r.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
-		t.Errorf("%v, flags %v", a, x.Record.Flags)
+		t.Errorf("Request() = %v, flags %v, want Continue with DI", a, x.Record.Flags)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestFaultsApplyToConfiguredPercentage(t *testing.T) {
 	}
 	// The percentage defaults to 0.
 	if x, _ := r.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 {
-		t.Errorf("flags %v", x.Record.Flags)
+		t.Errorf("flags without a percentage = flags %v, want none", x.Record.Flags)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestMaxActiveFaults(t *testing.T) {
 	config := `{"max_active_faults":1,"abort":{"http_status":503,` + hundredPercentJSON + `}}`
 	first, a := r.sendRequest(t, config)
 	if a != filter.Stop {
-		t.Fatal("not aborted")
+		t.Fatalf("Request() = %v, want Stop", a)
 	}
 	if _, a = r.sendRequest(t, config); a != filter.Continue {
 		t.Error("a second fault at the same time")
@@ -168,18 +168,18 @@ func TestHeaderControlledFaults(t *testing.T) {
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
 	if got := x.TakePendingLocalReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond ||
 		got.Status != 429 {
-		t.Errorf("%v after %v: %+v", a, r.totalDelay, got)
+		t.Errorf("Request() = %v after %v: %+v, want a 429 after 1.5s", a, r.totalDelay, got)
 	}
 	r.randomValues = []uint64{10}
 	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
 	if code, _ := x.TakePendingLocalReply().GRPCStatus.Code(); code != 3 {
-		t.Errorf("grpc-status %d", code)
+		t.Errorf("gRPC status = grpc-status %d, want 3", code)
 	}
 	// A header can lower the percentage but cannot raise it.
 	r.randomValues = []uint64{10}
 	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
-		t.Error("percentage 10 hits 10")
+		t.Error("Request() with a percentage equal to the random draw stopped, want Continue")
 	}
 	r.randomValues = []uint64{50}
 	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
@@ -194,7 +194,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	// Without header_abort and header_delay, the request headers are ignored.
 	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.totalDelay != 0 {
-		t.Errorf("%v, slept %v, flags %v", a, r.totalDelay, x.Record.Flags)
+		t.Errorf("Request() = %v, slept %v, flags %v, want Continue without a delay", a, r.totalDelay, x.Record.Flags)
 	}
 }
 
@@ -228,6 +228,6 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	v, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{},
 		`{"response_rate_limit":{"fixed_limit":{"limit_kbps":1}},"abort_percent_runtime":"x"}`))
 	if err != nil || len(IgnoredSettingWarnings(v)) != 2 {
-		t.Errorf("notes %q, error %v", IgnoredSettingWarnings(v), err)
+		t.Errorf("NewPerRouteConfig(): warnings = %q, error = %v, want two warnings", IgnoredSettingWarnings(v), err)
 	}
 }

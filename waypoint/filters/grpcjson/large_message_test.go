@@ -143,15 +143,15 @@ func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 		for i, c := range []*transcodedCall{whole, parts} {
 			frame, err := c.appendMessage(nil, body, "", true, unlimitedReservation())
 			if err != nil {
-				t.Fatalf("seed %d: %v in %s", seed, err, body)
+				t.Fatalf("seed %d: appendMessage() failed: %v; body: %s", seed, err, body)
 			}
 			messages[i] = dynamicpb.NewMessage(whole.method.Input())
 			if err := proto.Unmarshal(frame[frameHeaderLen:], messages[i]); err != nil {
-				t.Fatalf("seed %d: %v", seed, err)
+				t.Fatalf("seed %d: Unmarshal() failed: %v", seed, err)
 			}
 			if texts[i], _, err = c.decodeFrame(frame, unlimitedReservation()); err != nil ||
 				json.Unmarshal(texts[i], &values[i]) != nil {
-				t.Fatalf("seed %d: %v in %s", seed, err, texts[i])
+				t.Fatalf("seed %d: decodeFrame() = %s, %v, want valid JSON", seed, texts[i], err)
 			}
 		}
 		if !proto.Equal(messages[0], messages[1]) {
@@ -173,7 +173,7 @@ func TestInvalidLargeBodyIsRejected(t *testing.T) {
 		strings.Repeat(`{"left":`, 1000) + "{}" + strings.Repeat("}", 1000),
 	} {
 		if _, err := c.appendMessage(nil, []byte(body), "", true, unlimitedReservation()); err == nil {
-			t.Errorf("%.60s was accepted", body)
+			t.Errorf("appendMessage(%.60s was accepted) succeeded, want an error", body)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func grpcFrames(sizes ...int) (b []byte) {
 func TestCountsMessagesAcrossChunks(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
 	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("notes %q", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = notes %q, want none", IgnoredSettingWarnings(f))
 	}
 	for _, chunkSize := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
@@ -79,7 +79,7 @@ func checkBodyPassesUnchanged(t *testing.T, filters []filter.BodyFilter, data []
 	for p := range slices.Chunk(data, n) {
 		for _, b := range filters {
 			if out, err := b.Data(p, nil); err != nil || !bytes.Equal(out, p) {
-				t.Errorf("%q becomes %q (%v)", p, out, err)
+				t.Errorf("Data(%q) = %q, %v, want it unchanged", p, out, err)
 			}
 		}
 	}
@@ -93,7 +93,7 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 	checkBodyPassesUnchanged(t, request, grpcFrames(3, 10)[:9], 100)
 	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 2 {
-		t.Errorf("%d messages", x.Record.RequestMessages)
+		t.Errorf("RequestMessages = %d messages, want 2", x.Record.RequestMessages)
 	}
 }
 

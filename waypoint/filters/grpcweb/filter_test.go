@@ -116,7 +116,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 		"content-type": contentTypeBinary,
 	} {
 		if got, _ := h.Get(name); got != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
+			t.Errorf("header %s = %q, want %q", name, got, want)
 		}
 	}
 	if got, err := RunBodyFilters(x, nil, "100 % überlastet"); got != "" || err != nil {

@@ -42,10 +42,10 @@ func TestXFCCReplacesForgedIdentity(t *testing.T) {
 	} {
 		x := New("GET", "/", headers...)
 		if f.Request(x) != filter.Continue {
-			t.Fatal("not continued")
+			t.Fatal("Request() did not return Continue")
 		}
 		if got := headerLines(&x.Request.Fields); !slices.Equal(got, want) {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("request headers = %q, want %q", got, want)
 		}
 	}
 }

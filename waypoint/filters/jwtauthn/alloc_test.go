@@ -24,10 +24,10 @@ func TestCachedTokensDoNotAllocate(t *testing.T) {
 			x.Request.CopyFrom(sent)
 			x.Metadata.Reset()
 			if f.Request(x) != filter.Continue {
-				t.Fatal("denied")
+				t.Fatal("Request() did not return Continue")
 			}
 		}); n != 0 {
-			t.Errorf("%v allocations", n)
+			t.Errorf("got %v allocations allocations, want 0", n)
 		}
 	}
 }

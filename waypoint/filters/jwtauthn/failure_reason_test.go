@@ -49,7 +49,7 @@ func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 			t.Errorf("%v: the cause is %v", tt.status, cause)
 		}
 		if got != tt.want {
-			t.Errorf("%v: %s, want %s", tt.status, got, tt.want)
+			t.Errorf("failureReason(%v) = %s, want %s", tt.status, got, tt.want)
 		}
 	}
 }
@@ -63,7 +63,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0],
 		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
-		t.Errorf("notes %q", n)
+		t.Errorf("warnings = notes %q, want one that istiod could not fetch the JWKS", n)
 	}
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))
 	if f.Request(x) != filter.Stop {

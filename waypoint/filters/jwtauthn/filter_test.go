@@ -118,7 +118,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	for i, secret := range secrets {
 		forged := signCompactJWS(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
 		if got := runFilter(f, New("GET", "/", bearerHeader(forged))); got != "401 Jwt verification fails" {
-			t.Errorf("secret %d: %q", i, got)
+			t.Errorf(`secret %d: reply = %q, want "401 Jwt verification fails"`, i, got)
 		}
 	}
 	encode := base64.RawURLEncoding.EncodeToString
@@ -194,7 +194,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 	} {
 		for range 2 { // a second use must give the same result
 			if got := runFilter(f, New("GET", "/", bearerHeader(c.token))); got != c.want {
-				t.Errorf("%.60s: %q, want %q", c.token, got, c.want)
+				t.Errorf("token %.60s: reply = %q, want %q", c.token, got, c.want)
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 			lines = strings.Split(c.headers, "|")
 		}
 		if got := runFilter(c.f, New("GET", c.path, lines...)); got != c.want {
-			t.Errorf("%.30s %.60s: %q, want %q", c.path, c.headers, got, c.want)
+			t.Errorf("%.30s %.60s: reply = %q, want %q", c.path, c.headers, got, c.want)
 		}
 	}
 }
@@ -298,7 +298,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 			lines = strings.Split(c.headers, "|")
 		}
 		if got := runFilter(f, New("GET", c.path, lines...)); got != c.want {
-			t.Errorf("%s %.40s: %q, want %q", c.path, c.headers, got, c.want)
+			t.Errorf("%s %.40s: reply = %q, want %q", c.path, c.headers, got, c.want)
 		}
 	}
 
@@ -309,7 +309,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	}
 	x = New("OPTIONS", "/any", "origin: http://a", "access-control-request-method: GET")
 	if got := runFilter(f, x); got != "" {
-		t.Errorf("a preflight: %q", got)
+		t.Errorf("reply to a preflight request = a preflight: %q, want none", got)
 	}
 	for config, want := range map[string]string{
 		`{"disabled":true}`: "", `{"requirement_name":"q"}`: "401 Jwt is missing",
@@ -324,7 +324,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 			x := New("GET", path)
 			SetPerRouteConfig(x, perRoute)
 			if got := runFilter(f, x); got != want {
-				t.Errorf("%s: %s: %q, want %q", config, path, got, want)
+				t.Errorf("%s: %s: reply = %q, want %q", config, path, got, want)
 			}
 		}
 	}
@@ -344,7 +344,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 		w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+
 			strings.Join(to, ",")+`]`), "")
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
-		t.Errorf("notes %q", n)
+		t.Errorf("warnings = notes %q, want one about content-length", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
@@ -359,7 +359,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 		"x-all": base64.URLEncoding.EncodeToString([]byte(claims)),
 	} {
 		if got, _ := x.Request.Get(name); got != want {
-			t.Errorf("%s: %q, want %q", name, got, want)
+			t.Errorf("header %s = %q, want %q", name, got, want)
 		}
 	}
 	for range 2 { // the second request uses the cache
@@ -385,7 +385,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	} {
 		if _, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %s", config, err, want)
+			t.Errorf("compiling %s: error = %v, want %s", config, err, want)
 		}
 	}
 	// An invalid JWKS rejects all tokens but does not fail the chain, so
@@ -393,7 +393,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	if n := IgnoredSettingWarnings(f); len(n) != 1 {
-		t.Errorf("notes %q", n)
+		t.Errorf("warnings = notes %q, want one", n)
 	}
 	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
 		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {

@@ -41,7 +41,7 @@ func TestInvalidConfigErrorNamesField(t *testing.T) {
 	} {
 		if f, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, %v; want %q", config, f, err, want)
+			t.Errorf("compiling %s = %v, %v; want %q", config, f, err, want)
 		}
 	}
 	if _, err := w.NewPerRouteConfig(&jwtv3.JwtAuthentication{}); err == nil {

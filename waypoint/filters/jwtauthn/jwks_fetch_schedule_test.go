@@ -134,7 +134,7 @@ func (s *jwksFetchSimulation) checkFetchTimes(t *testing.T, want string) {
 func checkFilterOutcome(t *testing.T, f filter.HTTPFilter, header, want string) {
 	t.Helper()
 	if got := runFilter(f, New("GET", "/", header)); got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("reply = %q, want %q", got, want)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			s.advanceTo(failed + time.Second)
 			checkFilterOutcome(t, f, s.authHeader, "")
 			if p := s.outages.Problems(); len(p) != 0 {
-				t.Errorf("afterwards: problems %+v", p)
+				t.Errorf("Problems() after the recovery = afterwards: problems %+v, want none", p)
 			}
 			checkCounters(t, s.stats,
 				"allowed 1, denied 2, jwks_fetch_success 1, jwks_fetch_failed 1, jwt_cache_miss 3")
@@ -250,7 +250,7 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 		s.advanceTo(7 * time.Second)
 		s.checkFetchTimes(t, "[0s 3s 6s]")
 		if p := s.outages.Problems(); len(p) != 1 {
-			t.Errorf("problems %+v", p)
+			t.Errorf("Problems() = problems %+v, want one", p)
 		}
 		checkCounters(t, s.stats, "")
 		runtime.KeepAlive(f)
@@ -269,7 +269,7 @@ func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 			s.advanceTo(0)
 			checkFilterOutcome(t, f, s.authHeader, fetchFailedReply)
 			if p := s.outages.Problems(); len(p) != want {
-				t.Errorf("%s: problems %+v", fields, p)
+				t.Errorf("%s: Problems() = %+v, want %v", fields, p, want)
 			}
 			s.configureJWKSCluster("later")
 			checkFilterOutcome(t, f, s.authHeader, "")

@@ -111,7 +111,7 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 	wg.Wait()
 	pushed := w.buildFilter(t, remoteProviderJSON(""), `,"strip_failure_response":true`)
 	if got := runFilter(pushed, New("GET", "/", token)); got != "" || s.requestCount.Load() != 1 {
-		t.Errorf("%q after %d fetches", got, s.requestCount.Load())
+		t.Errorf("reply = %q after %d fetches, want none after 1", got, s.requestCount.Load())
 	}
 }
 
@@ -125,7 +125,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	for range 3 {
 		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() ||
 			s.requestCount.Load() != 1 {
-			t.Fatalf("%q after %d fetches", got, s.requestCount.Load())
+			t.Fatalf("reply = %q after %d fetches, want 401 %v after 1", got, s.requestCount.Load(), statusUnknownKey)
 		}
 	}
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
@@ -169,12 +169,13 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 			}
 		}
 		if got := runFilter(f, New("GET", "/")); got != "" || s.requestCount.Load() != 1 {
-			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
+			t.Errorf("JWKS %.10q: reply without a token = %q after %d fetches, want none after 1",
+				body, got, s.requestCount.Load())
 		}
 		s.setBody(w0.jwksJSON(t, "RS256"))
 		getJWKSFetcherFromFilter(f).earliestNextFetch = time.Now()
 		if got := runFilter(f, New("GET", "/", token)); got != "" {
-			t.Errorf("%.10q: afterwards %q", body, got)
+			t.Errorf("JWKS %.10q: reply after the recovery = %q, want none", body, got)
 		}
 	}
 }
@@ -216,7 +217,7 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
 	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
-		t.Errorf("%d attempts", s.requestCount.Load())
+		t.Errorf("the fetcher made %d attempts attempts, want 4", s.requestCount.Load())
 	}
 	s.blockResponses()
 	f = w.buildFilter(t, strings.Replace(remoteProviderJSON(""), `"5s"`, `"0.05s"`, 1), "")
@@ -241,7 +242,7 @@ func TestAsyncFetchLoadsKeysBeforeRequests(t *testing.T) {
 		remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	testutil.WaitFor(t, "three fetches", func() bool { return s.requestCount.Load() >= 3 })
 	if getJWKSFetcherFromFilter(f).latestJWKS.Load() == nil {
-		t.Error("no keys")
+		t.Error("the fetcher has no keys before the first request, want them loaded")
 	}
 }
 
@@ -258,7 +259,7 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 		}
 	}
 	if n := (len(c.currentGeneration) + len(c.previousGeneration)) * size; n > maxTokenCacheBytes {
-		t.Errorf("%d bytes", n)
+		t.Errorf("the cache holds %d bytes bytes, want at most %v", n, maxTokenCacheBytes)
 	}
 	if c.get(1, "1") != nil {
 		t.Error("an unused token is still cached, want it evicted")

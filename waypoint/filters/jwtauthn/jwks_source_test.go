@@ -47,14 +47,14 @@ func TestNewJWKSSource(t *testing.T) {
 		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
 			`{"http_uri":{"uri":"https://keys:1/k?a=1","cluster":"c"}`+fields+`}`))
 		if err != nil || got != want {
-			t.Errorf("%s: %+v %v, want %+v", fields, got, err, want)
+			t.Errorf("%s: newJWKSSource() = %+v %v, want %+v", fields, got, err, want)
 		}
 	}
 	for timeout, want := range map[string]time.Duration{"2s": 2 * time.Second, "0s": defaultFetchTimeout} {
 		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
 			`{"http_uri":{"uri":"https://keys","cluster":"c","timeout":"`+timeout+`"}}`)); err != nil ||
 			got.timeout != want {
-			t.Errorf("timeout %s: %v %v", timeout, got.timeout, err)
+			t.Errorf("timeout %s: newJWKSSource() timeout = %v %v, want %v", timeout, got.timeout, err, want)
 		}
 	}
 	for _, uri := range []string{"", "keys", "/keys", "ftp://keys/", "http:///keys", "http://[keys/"} {

@@ -66,12 +66,12 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 		set, err := parseJWKS([]byte(c.text))
 		if err != nil || c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) || c.err == "" {
-				t.Errorf("%.60s: %v, want %s", c.text, err, c.err)
+				t.Errorf("parseJWKS(%.60s) error = %v, want %s", c.text, err, c.err)
 			}
 			continue
 		}
 		if len(set.keys) != c.keys {
-			t.Errorf("%.60s: %d keys", c.text, len(set.keys))
+			t.Errorf("parseJWKS(%.60s) = %d keys, want %v", c.text, len(set.keys), c.keys)
 		}
 	}
 	// A certificate's key verifies the tokens that have its ID as their kid.
@@ -84,7 +84,7 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
 		if got := runFilter(f,
 			New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id)))); got != want {
-			t.Errorf("key %s: %q", id, got)
+			t.Errorf("key %s: reply = %q, want %q", id, got, want)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 	}
 	for name, want := range map[string]uint64{"allowed": 8, "jwt_cache_hit": 4, "jwt_cache_miss": 4, "denied": 0} {
 		if got, _ := w.stats.Lookup("http.jwt_authn.mine_" + name); got != want {
-			t.Errorf("%s is %d", name, got)
+			t.Errorf("counter %s = %d, want %v", name, got, want)
 		}
 	}
 }
@@ -273,10 +273,10 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 			x.Request.Fields.Append(name, value)
 		}
 		if f.Request(x) != filter.Stop {
-			t.Fatal(c.path, "passes")
+			t.Fatalf("Request(%v) did not return Stop", c.path)
 		}
 		if got := x.TakePendingLocalReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
-			t.Errorf("%q, want %q", got, c.want)
+			t.Errorf("reply headers = %q, want %q", got, c.want)
 		}
 	}
 	silent := w.buildFilter(t, w.providerJSON(t, ""), `,"strip_failure_response":true`)

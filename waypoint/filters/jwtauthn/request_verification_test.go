@@ -114,7 +114,7 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
 	got := runFilter(f, x)
 	if sub, _ := x.Request.JoinedHeaderValues("x-sub"); got != "" || sub != "joe" {
-		t.Errorf("%q, x-sub %q", got, sub)
+		t.Errorf(`reply = %q with x-sub %q, want none and "joe"`, got, sub)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	}
 	if got, want := strings.Join(got, ", "),
 		"header s: d, header t: a, header tx: a, query t: ad, query u: abcd, cookie s: b, cookie t: ac"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("token locations = %s, want %s", got, want)
 	}
 }
 
@@ -292,7 +292,7 @@ func TestPayloadHeaderIsPaddedOnlyIfConfigured(t *testing.T) {
 			x := New("GET", "/", bearerHeader(w.sign(t, "HS256", claims)))
 			f.Request(x)
 			if got, _ := x.Request.Get("x-all"); got != encoding.EncodeToString([]byte(claims)) {
-				t.Errorf("padded %t: %q", padded, got)
+				t.Errorf("padded = %t: x-all = %q, want the encoded claims", padded, got)
 			}
 		}
 	}
@@ -319,7 +319,7 @@ func TestClaimHeaderValueValidation(t *testing.T) {
 			got = none
 		}
 		if got != want {
-			t.Errorf("%s: %q, want %q", claim, got, want)
+			t.Errorf("claim %s: result = %q, want %q", claim, got, want)
 		}
 	}
 }
@@ -332,7 +332,7 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 		w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
 	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me"}`)))
 	if got := runFilter(f, x); got != "" || x.Request.Fields.Len() != 0 {
-		t.Errorf("%q, with %d headers", got, x.Request.Fields.Len())
+		t.Errorf("reply = %q, with %d headers, want no reply and no headers", got, x.Request.Fields.Len())
 	}
 }
 

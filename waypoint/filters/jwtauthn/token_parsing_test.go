@@ -29,7 +29,7 @@ func TestMalformedSegmentsHaveDistinctStatuses(t *testing.T) {
 		header + "." + claims + ".AAAAA===":        statusBadSignatureBase64,
 	} {
 		if _, got := parseToken(text); got != want {
-			t.Errorf("%s: %v, want %v", text, got, want)
+			t.Errorf("parseToken(%s) status = %v, want %v", text, got, want)
 		}
 	}
 }
@@ -42,7 +42,7 @@ func TestJSONDepth(t *testing.T) {
 		`["[[{{"]`: 1, `["]]",[]]`: 2, `["\"[["]`: 1, `["\\",[]]`: 2, `["a",[]]`: 2, `["",[]]`: 2,
 	} {
 		if got := jsonDepth([]byte(text)); got != want {
-			t.Errorf("%s: %d, want %d", text, got, want)
+			t.Errorf("jsonDepth(%s) = %d, want %d", text, got, want)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 		}
 		token, _ := parseToken(sharedTestIssuer().sign(t, c.alg, `{}`))
 		if got := set.verifySignature(token); got != c.want {
-			t.Errorf("%s %v: %v, want %v", c.alg, c.members, got, c.want)
+			t.Errorf("%s %v: verifySignature() = %v, want %v", c.alg, c.members, got, c.want)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 	} {
 		token, _ := parseToken(text)
 		if got := set.verifySignature(token); got != want {
-			t.Errorf("%q: %v, want %v", text, got, want)
+			t.Errorf("%q: verifySignature() = %v, want %v", text, got, want)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestUnusableKeyErrors(t *testing.T) {
 	} {
 		if _, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members)); err == nil ||
 			!strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
+			t.Errorf("%s %v: parseJWKS() error = %v, want %s", c.alg, c.members, err, c.want)
 		}
 	}
 }
@@ -212,7 +212,7 @@ func TestRejectionReasonIncludesClaims(t *testing.T) {
 		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)
 		if got := x.TakePendingLocalReply().Reason; got != want {
-			t.Errorf("%s, want %s", got, want)
+			t.Errorf("reason = %s, want %s", got, want)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 
 	x := defaultRequest()
 	if f.Request(x) != filter.Stop {
-		t.Fatal("not limited")
+		t.Fatal("Request() over the limit did not return Stop")
 	}
 	r := x.TakePendingLocalReply()
 	if r.Body != "local_rate_limited" || r.ResponseCodeDetails != "local_rate_limited" ||
@@ -185,7 +185,7 @@ func TestLimitedRequestGetsConfiguredReply(t *testing.T) {
 	x := defaultRequest()
 	f.Request(x)
 	if code, ok := x.TakePendingLocalReply().GRPCStatus.Code(); !ok || code != 8 {
-		t.Errorf("gRPC status %d", code)
+		t.Errorf("gRPC status = gRPC status %d, want 8", code)
 	}
 	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`),
 		defaultRequest),
@@ -329,7 +329,7 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 				}
 				x.ClearFilterPrivateData()
 				if got != status {
-					t.Errorf("%s: %q: %s, want %s", kind, headers, got, status)
+					t.Errorf("%s: headers %q: status = %s, want %s", kind, headers, got, status)
 				}
 			}
 		}
@@ -379,7 +379,7 @@ func TestConcurrentRequestsRespectLimit(t *testing.T) {
 	}
 	wg.Wait()
 	if n := passed.Load(); n != 100 {
-		t.Errorf("%d passed", n)
+		t.Errorf("%d passed requests passed, want 100", n)
 	}
 }
 
@@ -398,7 +398,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		_, err := w.compiler.New(filterName,
 			ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", config, err, want)
+			t.Errorf("compiling %s: error = %v, want %q", config, err, want)
 		}
 	}
 }
@@ -413,6 +413,6 @@ func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
 		f.Request(x)
 		x.ClearFilterPrivateData()
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations allocations, want 0", n)
 	}
 }

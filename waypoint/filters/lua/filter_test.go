@@ -112,10 +112,10 @@ func TestRequestHandleMethods(t *testing.T) {
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
 				filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
-					t.Errorf("action %v", action)
+					t.Errorf("Request() = action %v, want Continue", action)
 				}
 				if v, _ := x.Request.Get("x-got"); v != c.want || log.Len() > 0 {
-					t.Errorf("got %q, want %q\n%s", v, c.want, log)
+					t.Errorf("x-got = %q, want %q and an empty log\n%s", v, c.want, log)
 				}
 			}
 		})
@@ -256,7 +256,7 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 	} {
 		f, log := buildFilter(t, scriptConfig("function envoy_on_request(h) "+source+" end"))
 		if action := f.Request(filtertest.New("GET", "/")); action != filter.Continue || f.errors.Value() != 1 {
-			t.Errorf("%s: action %v, %d errors", source, action, f.errors.Value())
+			t.Errorf("%s: Request() = %v with %d errors, want Continue and 1", source, action, f.errors.Value())
 		}
 		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), "the request continues") {
 			t.Errorf("%s: log %s, want %q", source, log, want)
@@ -269,14 +269,14 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
 		if _, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
-			t.Errorf("%q was accepted", s)
+			t.Errorf("compiling %q was accepted succeeded, want an error", s)
 		}
 	}
 	f, _ := buildFilter(t, scriptConfig(
 		"function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
 	if notes := fmt.Sprint(f.ConfigWarnings()); !strings.Contains(notes, "line 2: io.open is not supported") ||
 		!strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
-		t.Errorf("notes %s", notes)
+		t.Errorf("warnings = notes %s, want io.open on line 2 and setUpstreamOverrideHost on line 3", notes)
 	}
 }
 
@@ -299,7 +299,7 @@ func TestPerRouteScripts(t *testing.T) {
 		filtertest.SetPerRouteConfig(x, c)
 		f.Request(x)
 		if got, _ := x.Request.Get("x-by"); got != want {
-			t.Errorf("%s: %q, want %q", route, got, want)
+			t.Errorf("route %s: x-by = %q, want %q", route, got, want)
 		}
 	}
 }
@@ -320,7 +320,7 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 	}
 	if shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript; !shared ||
 		counts != "121" {
-		t.Errorf("shared %v, counters %s", shared, counts)
+		t.Errorf("script shared = %v with counters %s, want true and 121", shared, counts)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		if got := x.TakePendingLocalReply().Body; got != want {
-			t.Errorf("%s\n got %q\nwant %q %s", expression, got, want, log)
+			t.Errorf("evaluating %s\n got %q\nwant %q %s", expression, got, want, log)
 		}
 	}
 }

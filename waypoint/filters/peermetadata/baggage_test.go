@@ -26,7 +26,7 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("notes %q", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = notes %q, want none", IgnoredSettingWarnings(f))
 	}
 	find := func(remote string, headers ...string) *telemetry.Peer {
 		x := New("CONNECT", "", headers...)
@@ -54,10 +54,10 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	} {
 		got := find("10.0.0.2:1", headers)
 		if got == nil || *got != want {
-			t.Errorf("%s:\ngot  %+v\nwant %+v", headers, got, want)
+			t.Errorf("peer for %s = %+v\nwant %+v", headers, got, want)
 		}
 		if again := find("10.0.0.3:1", headers); again != got {
-			t.Errorf("%s: another pointer", headers)
+			t.Errorf("%s: another pointer: the second lookup returned another pointer, want the cached peer", headers)
 		}
 	}
 	for _, headers := range []string{

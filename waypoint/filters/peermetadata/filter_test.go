@@ -94,7 +94,8 @@ func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) != nil || c.ClientWorkload != webWorkloadPeer || len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("peer %+v, notes %q", c.ClientWorkload, IgnoredSettingWarnings(f))
+		t.Errorf("peer %+v, notes %q, want the web workload and no warnings",
+			c.ClientWorkload, IgnoredSettingWarnings(f))
 	}
 	f = MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))

@@ -226,7 +226,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	x.State.Set(hitsAddendKey, "4", filter.NotSharedWithUpstream)
 	r, headers := runFilter(f, x)
 	if r != nil || headers != "x-left 7" {
-		t.Errorf("%+v, headers %s", r, headers)
+		t.Errorf(`reply = %+v, headers %s, want none and "x-left 7"`, r, headers)
 	}
 	if got := w.service.lastRequest(); got != "shop user=joe source_cluster=waypoint.shop hits 4" {
 		t.Errorf(`rate limit request = %q, want "shop user=joe source_cluster=waypoint.shop hits 4"`, got)
@@ -234,7 +234,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	var head metadata.MD
 	w.service.mutateUnderLock(func(s *fakeService) { head = s.lastMetadata })
 	if a, m := head[":authority"], head["x-token"]; a[0] != "limits.shop" || m[0] != "t" {
-		t.Errorf("authority %q, metadata %q", a, m)
+		t.Errorf(`authority %q, metadata %q, want limits.shop and "t"`, a, m)
 	}
 	plan, _ := x.Request.Get("x-plan")
 	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed ||
@@ -289,12 +289,13 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil ||
 		!strings.Contains(headers, "x-envoy-ratelimited true") {
-		t.Errorf("not enforced: %+v, %s", r, headers)
+		t.Errorf("reply and headers when not enforced = not enforced: %+v, %s, want no reply and x-envoy-ratelimited",
+			r, headers)
 	}
 	n := w.service.requestCount()
 	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
-		t.Errorf("not enabled: %+v", r)
+		t.Errorf("reply when not enabled = not enabled: %+v, want none and no call", r)
 	}
 	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil {
@@ -327,7 +328,7 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 	// After the service recovers, the next request calls it immediately.
 	w.service.setResponse(overLimitResponse)
 	if r, _ := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe")); r == nil {
-		t.Error("not limited")
+		t.Error("the request was allowed, want it limited")
 	}
 }
 
@@ -422,7 +423,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		}
 		if _, err := w.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil ||
 			!strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", config, err, want)
+			t.Errorf("compiling %s: error = %v, want %q", config, err, want)
 		}
 	}
 }

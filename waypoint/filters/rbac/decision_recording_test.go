@@ -137,16 +137,16 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 		check := func(l *denialRecorder, f any, m *filter.DynamicMetadata, namespace string) {
 			t.Helper()
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
-				t.Errorf("%s %s: result %q", namespace, config, got)
+				t.Errorf("%s %s: shadow result = %q, want %q", namespace, config, got, c.result)
 			}
 			if got := formatDecisionMetrics(l.DecisionMetrics); got != c.series {
-				t.Errorf("%s %s: series %q", namespace, config, got)
+				t.Errorf("%s %s: series = %q, want %q", namespace, config, got, c.series)
 			}
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
-				t.Errorf("%s %s: log %q", namespace, config, lines)
+				t.Errorf("%s %s: log = %q, want a line = %v", namespace, config, lines, c.logged)
 			}
 			if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
-				t.Errorf("%s %s: policies %q", namespace, config, got)
+				t.Errorf("%s %s: AuthzPolicyNames() = %q, want [p]", namespace, config, got)
 			}
 		}
 		l, x := newDenialRecorder(), New("GET", "/")
@@ -160,7 +160,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 		network.Connect(x.Conn)
 		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
 		if notes := IgnoredSettingWarnings(network); (len(notes) > 0) != c.noted {
-			t.Errorf("%s: notes %q", config, notes)
+			t.Errorf("%s: warnings = %q, want some = %v", config, notes, c.noted)
 		}
 	}
 }
@@ -213,7 +213,8 @@ func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	runtime.KeepAlive(v)
 	for deadline := time.Now().Add(time.Minute); formatDecisionMetrics(d) != ""; runtime.GC() {
 		if time.Now().After(deadline) {
-			t.Fatalf("afterwards: %q", formatDecisionMetrics(d))
+			t.Fatalf("timed out waiting for the unused series to expire; metrics: afterwards: %q",
+				formatDecisionMetrics(d))
 		}
 	}
 }

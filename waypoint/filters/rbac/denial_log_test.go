@@ -72,7 +72,7 @@ func (l *denialRecorder) checkDecisionMetrics(t *testing.T, want ...string) {
 	}
 	for _, w := range want {
 		if !strings.Contains(b.String(), "waypoint_authz_decisions_total{"+w+"\n") {
-			t.Errorf("no %s in\n%s", w, b.String())
+			t.Errorf("output does not contain %s:\n%s", w, b.String())
 		}
 	}
 }
@@ -107,28 +107,28 @@ func TestDenialsAreReported(t *testing.T) {
 	x := New("POST", "/cart?card=4111", "x-request-id: 42")
 	if got, want := formatAuthzLogFields(through(x)),
 		`none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 	x = New("GET", "/admin/x")
 	if got, want := formatAuthzLogFields(through(x)),
 		`shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	if got, want := formatAuthzLogFields(through(x)),
 		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantReasons
 	if got, want := formatAuthzLogFields(through(x)),
 		`shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	deny.Request(x)
 	if got, want := formatAuthzLogFields(&x.Record.Authz), `none||DENY|allowed|no DENY policy matches`; got != want {
-		t.Errorf("got %s\nwant %s", got, want)
+		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 
 	lines := l.flushLines(t)
@@ -195,7 +195,7 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 			singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) == nil {
-		t.Fatal("allowed")
+		t.Fatal("Connect() allowed the connection, want a denial")
 	}
 	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
 	if got := formatAuthzLogFields(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {

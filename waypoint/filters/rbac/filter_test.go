@@ -67,11 +67,12 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 		t.Fatal("GET was denied")
 	}
 	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
-		t.Errorf("policy %q", x.Record.Policy)
+		t.Errorf("recorded policy = policy %q, want ns[a]-policy[get only]-rule[0]", x.Record.Policy)
 	}
 	if metadataString(x, "enforced_engine_result") != "allowed" ||
 		metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
-		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf("metadata = metadata %v, want allowed by the recorded policy",
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 
 	x = New("POST", "/")
@@ -85,7 +86,8 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	}
 	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
 		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf("policy %q, metadata %v, want denied without a policy",
+			x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0,
@@ -104,7 +106,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
-		t.Errorf("policy %q", x.Record.Policy)
+		t.Errorf("recorded policy = policy %q, want ns[a]-policy[no post]-rule[0]", x.Record.Policy)
 	}
 }
 
@@ -180,7 +182,8 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
 		metadataString(x,
 			"istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
-		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf("metadata = metadata %v, want a shadow denial by rule 0 of a/p",
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
 		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
@@ -192,7 +195,8 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	g.Request(x)
 	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" ||
 		metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
-		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf("metadata = metadata %v, want a shadow allow that keeps the policy ID",
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1,
@@ -341,12 +345,14 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 		route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
 	if f.Request(x) != filter.Continue || x.Record.Policy != "put" ||
 		metadataString(x, "mine_enforced_engine_result") != "allowed" {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf(`policy %q, metadata %v, want allowed by "put" under the prefix mine_`,
+			x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
 	SetPerRouteConfig(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
 	if f.Request(x) != filter.Stop || metadataString(x, "other_enforced_engine_result") != "denied" {
-		t.Errorf("metadata %v", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+		t.Errorf("metadata = metadata %v, want denied under the prefix other_",
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
 	SetPerRouteConfig(x, route(`{}`))
@@ -356,7 +362,7 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	if _, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
 		!strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
-		t.Errorf("error %v", err)
+		t.Errorf("NewPerRouteConfig() error = error %v, want one that names keep_matching", err)
 	}
 }
 
@@ -370,7 +376,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	} {
 		if f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
 			ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
-			t.Errorf("%s compiled to %v", config, f)
+			t.Errorf("compiling %s = %v, want an error", config, f)
 		}
 	}
 	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
@@ -388,19 +394,19 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 				`{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
 	conn := New("GET", "/").Conn
 	if d := f.Connect(conn); d != nil {
-		t.Errorf("port 80: %+v", d)
+		t.Errorf("Connect() to port 80 = port 80: %+v, want no denial", d)
 	}
 	conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:9000")
 	if d := f.Connect(conn); d == nil ||
 		d.TerminationDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" ||
 		d.ResponseFlag != 0 {
-		t.Errorf("port 9000: %+v", d)
+		t.Errorf("Connect() to port 9000 = port 9000: %+v, want a denial by no_9000 without a response flag", d)
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
 	})
 	if len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("notes %q", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = notes %q, want one", IgnoredSettingWarnings(f))
 	}
 	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -443,14 +449,15 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 		passed := f.Request(x) == filter.Continue
 		if details := x.TakePendingLocalReply().ResponseCodeDetails; passed != (c.details == "") ||
 			details != c.details {
-			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
+			t.Errorf("%s: allowed = %v with details %q, want details %q", c.value, passed, details, c.details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
 		if metadataString(x, "enforced_effective_policy_id") != c.policy ||
 			metadataString(x, "enforced_engine_result") != result ||
 			metadataString(x, "shadow_effective_policy_id") != c.policy ||
 			metadataString(x, "shadow_engine_result") != result {
-			t.Errorf("%s: metadata %v", c.value, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+			t.Errorf("%s: metadata = %v, want %v by %q, both enforced and shadow",
+				c.value, x.Metadata.NamespaceAsStruct(httpMetadataNamespace), result, c.policy)
 		}
 		hint := ""
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v != nil {
@@ -536,7 +543,7 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 		"tcp-filter  false shadow <nil> " + Principal + " <nil>",
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("lines\n%s", strings.Join(got, "\n"))
+		t.Errorf("audit log:\nlines\n%s\nwant:\n%q", strings.Join(got, "\n"), want)
 	}
 }
 

@@ -105,7 +105,8 @@ func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 	conn := New("GET", "/").Conn
 	conn.RequestedServerName, conn.LogFieldsToCollect = "shop.example.", telemetry.WantReasons
 	if d := f.Connect(conn); d != nil || !strings.Contains(conn.LastAuthzDecision.Detail, `"shop.example."`) {
-		t.Errorf("denial %v, reason %q", d, conn.LastAuthzDecision.Detail)
+		t.Errorf(`denial %v, reason %q, want no denial and a reason that quotes "shop.example."`,
+			d, conn.LastAuthzDecision.Detail)
 	}
 }
 
@@ -145,7 +146,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 	_, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
 	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
-		t.Errorf("error %v", err)
+		t.Errorf(`compile error = error %v, want "expected a network RBAC filter"`, err)
 	}
 }
 
@@ -160,7 +161,7 @@ func TestUnknownDestinationMatchesDeny(t *testing.T) {
 	conn := New("GET", "/").Conn
 	conn.LocalAddr = netip.AddrPort{}
 	if f.Connect(conn) == nil {
-		t.Error("passes")
+		t.Error("Connect() allowed the connection, want a denial")
 	}
 }
 
@@ -198,7 +199,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		conn := New("GET", "/").Conn
 		c.change(conn)
 		if f.Connect(conn) == nil {
-			t.Fatal(c.what, "passes")
+			t.Fatalf("%v: Connect() allowed the connection, want a denial", c.what)
 		}
 		ended, end := context.WithCancel(t.Context())
 		end()
@@ -222,7 +223,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 					c.what, line, err, c.principal, c.log, i == 0)
 			}
 			if l.Line.Destination != "10.96.0.10:80" {
-				t.Errorf("%s: destination %q", c.what, l.Line.Destination)
+				t.Errorf("%s: logged destination = %q, want 10.96.0.10:80", c.what, l.Line.Destination)
 			}
 		}
 		for line := range strings.Lines(log.String()) {
@@ -251,7 +252,7 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
-		t.Errorf("policies %q", got)
+		t.Errorf("AuthzPolicyNames() = policies %q, want shop/get and try", got)
 	}
 	x := New("GET", "/")
 	f.Request(x)
@@ -264,7 +265,7 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 	f.Request(x)
 	start, end := x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd
 	if start < telemetry.At(time.Second) || end < start {
-		t.Errorf("from %v to %v", start, end)
+		t.Errorf("policy time = %v to %v, want an interval that starts after 1s", start, end)
 	}
 	x.Record.Start = x.Record.Start.Add(-time.Second)
 	f.Request(x)
@@ -321,7 +322,8 @@ func TestPerRouteShadowStatPrefix(t *testing.T) {
 		x := New("GET", "/")
 		SetPerRouteConfig(x, r)
 		if f.Request(x) != filter.Continue || metadataString(x, key) != "denied" {
-			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+			t.Errorf("prefix %q: metadata = %v, want Continue with %v = denied",
+				prefix, x.Metadata.NamespaceAsStruct(httpMetadataNamespace), key)
 		}
 	}
 }

@@ -24,12 +24,12 @@ func TestRequestDoesNotAllocate(t *testing.T) {
 		x := New("GET", "/")
 		n := testing.AllocsPerRun(1000, func() {
 			if f.Request(x) != filter.Continue {
-				t.Fatal(name + ": denied")
+				t.Fatalf("%v: Request() did not return Continue", name)
 			}
 			x.Metadata.Reset()
 		})
 		if n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: got %v allocations, want 0", name, n)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	for i := range request.NumField() {
 		name := request.Type().Field(i).Name
 		if v := request.Field(i); v.IsZero() != slices.Contains(never, name) {
-			t.Errorf("%s is %v", name, v)
+			t.Errorf("field %s = %v, want zero = %v", name, v, slices.Contains(never, name))
 		}
 	}
 	q.release()

@@ -55,7 +55,7 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	f := compileHTTP(t, connectTerminateConfigJSON)
 	x := NewExchangeOnConn(newFakeHBONEConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
-		t.Fatal("not continued")
+		t.Fatal("Request() did not return Continue")
 	}
 	want := map[string]string{
 		filter.OriginalDstLocalKey: "10.96.0.10:80", filter.AuthorityKey: "10.96.0.10:80",
@@ -158,7 +158,7 @@ func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
 	c.FilterState.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotSharedWithUpstream)
 	for range 2 {
 		if f.Connect(c) != nil {
-			t.Fatal("denied")
+			t.Fatal("Connect() returned a denial, want none")
 		}
 	}
 	var up filter.FilterStateMap

@@ -37,7 +37,7 @@ func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 			}
 		}
 		if !strings.HasSuffix(found, "} "+value) {
-			t.Errorf("want %s %s, got %q", name, value, found)
+			t.Errorf("series %s = %q, want the value %s", name, found, value)
 		}
 	}
 }
@@ -119,6 +119,6 @@ func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 func TestUnsupportedFieldsAreReported(t *testing.T) {
 	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
-		t.Errorf("notes %q", n)
+		t.Errorf("warnings = notes %q, want one about the reporter", n)
 	}
 }

@@ -46,7 +46,7 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 		t.Helper()
 		var b strings.Builder
 		if err := m.WritePrometheus(&b); err != nil || strings.Contains(b.String(), "messages_total{") {
-			t.Errorf("counted %s (%v)\n%s", when, err, b.String())
+			t.Errorf("message counts are reported %s (error: %v), want none yet:\n%s", when, err, b.String())
 		}
 	}
 	f.grpcStreamTracker.reportAllStreams(time.Now())

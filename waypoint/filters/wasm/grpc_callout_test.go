@@ -56,7 +56,7 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 		got := call(in, []uint64{0, 1, 0, 1, 0, 1, 0, 0, 8, 0, 0, 8})
 		in.unlock()
 		if got != statusOK {
-			t.Fatalf("%s: status %d", name, got)
+			t.Fatalf("%s: call status = %d, want statusOK", name, got)
 		}
 		testutil.WaitFor(t, "the "+name+" to finish", func() bool { return f.plugin.calloutsInFlight.Load() == 0 })
 		if in = lockSoleInstance(t, f); len(in.grpcCalls) > 0 {

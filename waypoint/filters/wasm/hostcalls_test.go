@@ -87,7 +87,7 @@ func TestByteCopyLimitResetsForEachPluginCallback(t *testing.T) {
 	for i := range 2 * maxCopyBytesPerCallback / 8000 {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("request %d: %+v", i, x.TakePendingLocalReply())
+			t.Fatalf("request %d: Request() replied %+v, want Continue", i, x.TakePendingLocalReply())
 		}
 		f.Finish(x)
 	}
@@ -104,7 +104,7 @@ func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 		return string(b)
 	}
 	if a, b := draw(), draw(); a == b {
-		t.Errorf("twice %x", a)
+		t.Errorf("two instances drew the same random bytes twice %x, want different ones", a)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestOutOfBoundsArgumentsAreRejected(t *testing.T) {
 		{0, size}: true, {size, 0}: true, {upper, upper + 1}: true, {1, size}: false, {1<<32 - 1, 2}: false,
 	} {
 		if got := f.validateArgs(in, []uint64{0, span[0], span[1]}); got != want {
-			t.Errorf("%d bytes at %d: %t", span[1], span[0], got)
+			t.Errorf("validateArgs() for %d bytes at %d = %t, want %v", span[1], span[0], got, want)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	select {
 	case a := <-done:
 		if a != filter.Stop || waits.TakePendingLocalReply().Status != 503 {
-			t.Error("no 503")
+			t.Error("the paused request did not get a 503 after the crash")
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("the request waits for ever")
@@ -115,11 +115,11 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 		})
 	}
 	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "HELLO" {
-		t.Errorf("%q has passed", got)
+		t.Errorf(`body = %q has passed, want "HELLO"`, got)
 	}
 	others.Wait()
 	if n := len(*f.plugin.instances.Load()); n > runtime.GOMAXPROCS(0) {
-		t.Errorf("%d instances", n)
+		t.Errorf("the plugin has %d instances instances, want at most GOMAXPROCS", n)
 	}
 	f.Finish(x)
 	in = lockSoleInstance(t, f)
@@ -157,7 +157,7 @@ func TestSetTickPeriodReplacesTimer(t *testing.T) {
 	in.unlock()
 	for end := time.Now().Add(time.Minute); runtime.NumGoroutine() > before+50; runtime.Gosched() {
 		if time.Now().After(end) {
-			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
+			t.Fatalf("got %d goroutines, want about the initial %d", runtime.NumGoroutine(), before)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 		defined++
 	}
 	if set > maxPropertyBytes/2000 || defined > maxMetricNameBytes/1000 {
-		t.Errorf("%d properties, %d metrics", set, defined)
+		t.Errorf("stored %d properties, %d metrics, want both within their byte limits", set, defined)
 	}
 }
 

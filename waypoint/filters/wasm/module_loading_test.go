@@ -85,7 +85,8 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	}
 	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
 		requestGreetingHeader(next) != "two" || requestGreetingHeader(first) != "one" {
-		t.Errorf("another configuration: %v", err)
+		t.Errorf("compiling a second config: error = another configuration: %v, want both plugins to keep their own "+
+			"greeting", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
 		p := remotePluginConfig(t, server.URL+"/private", "")
@@ -179,7 +180,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {
-		t.Errorf("%d changes, %s", changes.Load(), log)
+		t.Errorf("got %d changes with log %s, want a change and the module's URL logged", changes.Load(), log)
 	}
 }
 

@@ -113,7 +113,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 			return true
 		})
 		if !strings.Contains(got, want) || do == "remove" && got != "" {
-			t.Errorf("%s: %s, want %s", do, got, want)
+			t.Errorf("action %s: result = %s, want %s", do, got, want)
 		}
 	}
 	for _, want := range []string{"wasm log: hello", "no_such_function"} {
@@ -122,7 +122,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 		}
 	}
 	if notes := strings.Join(f.ConfigWarnings(), ""); !strings.Contains(notes, "no_such_function") {
-		t.Errorf("notes %q", notes)
+		t.Errorf("warnings = notes %q, want one about no_such_function", notes)
 	}
 	x := filtertest.New("GET", "/cart", "x-do: deny")
 	if f.Request(x) != filter.Stop {
@@ -158,7 +158,7 @@ func TestPluginModifiesBodies(t *testing.T) {
 			t.Fatal("the request does not go on")
 		}
 		if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != want {
-			t.Errorf("%q: %q, want %q", do, got, want)
+			t.Errorf("action %q: body = %q, want %q", do, got, want)
 		}
 	}
 	for do, want := range map[string]string{"response-body": "<hello>", "response-pieces": "hello 5 bytes"} {
@@ -170,7 +170,7 @@ func TestPluginModifiesBodies(t *testing.T) {
 		f.Response(x)
 		if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != want ||
 			x.Response.Fields.Has(header.ContentLength) {
-			t.Errorf("%q: %q, want %q", do, got, want)
+			t.Errorf("action %q: body = %q, want %q", do, got, want)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestPluginAddsTrailer(t *testing.T) {
 		t.Fatal("trailers = nil, want the plugin's trailer")
 	}
 	if v, _ := trailers.Get("x-size"); v != "5" {
-		t.Errorf("x-size: %q", v)
+		t.Errorf(`x-size trailer = x-size: %q, want "5"`, v)
 	}
 }
 
@@ -233,10 +233,10 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		x := filtertest.New("GET", "/", "x-do: "+do)
 		began := time.Now()
 		if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != 503 {
-			t.Errorf("%s: no 503", do)
+			t.Errorf("%s: no 503: Request() did not reply 503", do)
 		}
 		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("%s took %v", do, took)
+			t.Errorf("%s took %v, want at most 20s", do, took)
 		}
 		other.Response = &message.Head{Status: 200}
 		f.Response(other)
@@ -317,7 +317,7 @@ func FuzzPairs(f *testing.F) {
 		}
 		again, ok := decodeHeaderPairs(writePairs(list))
 		if !ok || !slices.Equal(list, again) {
-			t.Errorf("%q became %q", list, again)
+			t.Errorf("decoded pairs = %q, want %q", again, list)
 		}
 	})
 }

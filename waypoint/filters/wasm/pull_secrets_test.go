@@ -56,7 +56,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 		})
 		a, b := &corev3.TypedExtensionConfig{}, &corev3.TypedExtensionConfig{}
 		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !areExtensionConfigsEqual(t, a, b) {
-			t.Errorf("%s: %v, want %v", name, a, b)
+			t.Errorf("%s: Redact() = %v, want %v", name, a, b)
 		}
 		if strings.Contains(string(got), "sesame") || secrets.pullSecretByName(secrets.store("open sesame")) != "open sesame" {
 			t.Errorf("%s: the secret is there", name)

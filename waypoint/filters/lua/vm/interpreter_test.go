@@ -82,7 +82,7 @@ func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 		if last := outputs[len(outputs)-1]; strings.HasPrefix(last, "true ") {
 			finished++
 		} else if !strings.HasPrefix(last, "false ") {
-			t.Errorf("seed %d: %s", seed, last)
+			t.Errorf("seed %d: last output = %s, want it to start with true or false", seed, last)
 		}
 	}
 	if finished < programs*2/3 {
@@ -276,7 +276,7 @@ func TestGoPanicBecomesError(t *testing.T) {
 	s := newState()
 	s.registerLibrary(s.Globals(), NativeFuncsByName{"broken": func(*Thread) int { panic("bug") }})
 	if _, err := evaluateLuaSource(s, time.Minute, `pcall(broken)`); !errors.Is(err, ErrInternal) {
-		t.Errorf("got %v, want %v", err, ErrInternal)
+		t.Errorf("evaluation error = %v, want %v", err, ErrInternal)
 	}
 }
 

@@ -41,7 +41,7 @@ func TestSameAsLuaJIT(t *testing.T) {
 				t.Errorf("seed %d: the generator wrote an invalid program: %s", first+uint64(i), results[i])
 			}
 			if got := runGeneratedProgram(t, source); got != results[i] {
-				t.Errorf("seed %d: %s", first+uint64(i), firstDifference(got, results[i]))
+				t.Errorf("seed %d: output differs from LuaJIT: %s", first+uint64(i), firstDifference(got, results[i]))
 				if *programCount == 1 {
 					t.Log("\n" + source)
 				}

@@ -33,7 +33,7 @@ func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 // download is not retried.
 func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("%s has arrived", r.URL)
+		t.Errorf("the forbidden server received %s has arrived, want no request", r.URL)
 	}))
 	defer blocked.Close()
 	var redirects atomic.Int64
@@ -53,7 +53,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 		_, err := f.FetchModule(t.Context(), ModuleSource{URL: url})
 		if n := redirects.Swap(0); err == nil ||
 			!strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
-			t.Errorf("%s: %v, after %d redirects", url, err, n)
+			t.Errorf("fetching %s = %v, after %d redirects, want 127.0.0.1 rejected after %v", url, err, n, want)
 		}
 	}
 }

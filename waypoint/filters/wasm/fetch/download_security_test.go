@@ -63,7 +63,7 @@ func TestErrorsOmitCredentials(t *testing.T) {
 	for _, path := range []string{"/abort?signature=made-up", "/redirect", `/abort?a="b"&c=made-up`} {
 		_, err := fetchModule(ModuleSource{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
 		if err == nil || strings.Contains(err.Error(), "made-up") || !strings.Contains(err.Error(), "/abort") {
-			t.Errorf("%s: got error %v", path, err)
+			t.Errorf("fetching %s: error = %v, want one that names /abort without the credentials", path, err)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func tarGzip(t *testing.T, names ...string) []byte {
 		}
 	}
 	if w.Close() != nil || z.Close() != nil {
-		t.Fatal("cannot pack")
+		t.Fatal("closing the test archive failed")
 	}
 	return out.Bytes()
 }

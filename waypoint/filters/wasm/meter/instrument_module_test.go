@@ -73,10 +73,10 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3); err == nil ||
 		!strings.Contains(err.Error(), "unreachable") {
-		t.Errorf("too long: %v", err)
+		t.Errorf(`runModule() over the limit = too long: %v, want an "unreachable" trap`, err)
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 5); err != nil {
-		t.Errorf("long enough: %v", err)
+		t.Errorf("runModule() within the limit failed: long enough: %v", err)
 	}
 	for name, code := range map[string][]byte{
 		"an endless loop": {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
@@ -101,7 +101,7 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf(`%s: runModule() error = %v, want an "unreachable" trap`, name, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {
-			t.Errorf("%s took %v", name, took)
+			t.Errorf("%s took %v, want at most 30s", name, took)
 		}
 	}
 }
