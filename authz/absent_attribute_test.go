@@ -39,7 +39,7 @@ func TestAbsentAttributesNeverMatchAllow(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := set.Decide(&c.request).Allowed; got != want {
-				t.Errorf("%s, by a policy of action %v: allowed is %v", name, action, got)
+				t.Errorf("%s with a %v policy: allowed = %v, want %v", name, action, got, want)
 			}
 		}
 	}

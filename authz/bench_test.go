@@ -142,7 +142,7 @@ func TestDecideConcurrently(t *testing.T) {
 					return
 				}
 				if x := s.Explain(r); x.Decision.Allowed {
-					t.Error("explained as allowed")
+					t.Error("Explain() allowed the request, want it denied")
 					return
 				}
 			}

@@ -65,8 +65,8 @@ func TestAddressIn(t *testing.T) {
 	} {
 		p := AddressIn(c.rng)
 		if p.match(c.v, certainMatch) != c.certainly || p.match(c.v, possibleMatch) != c.possibly {
-			t.Errorf("%q in %v: certainly %v, possibly %v", c.v, c.rng, p.match(c.v, certainMatch),
-				p.match(c.v, possibleMatch))
+			t.Errorf("AddressIn(%v) on %q: certain and possible match = %v, %v, want %v, %v",
+				c.rng, c.v, p.match(c.v, certainMatch), p.match(c.v, possibleMatch), c.certainly, c.possibly)
 		}
 	}
 }

@@ -271,7 +271,7 @@ func TestShortExplanationTruncatesLongValues(t *testing.T) {
 			t.Errorf("Why quotes %d bytes of %d, want %d", got, length, quoted)
 		}
 		if got := strings.Count(s.Explain(&r).Policies[0].Reasons[0].Got, "b"); got != length {
-			t.Errorf("Explain quotes %d bytes of %d", got, length)
+			t.Errorf("Explain() quotes %d bytes, want %d", got, length)
 		}
 	}
 }

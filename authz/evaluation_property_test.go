@@ -383,10 +383,10 @@ func TestCompileCopiesClauses(t *testing.T) {
 	s := mustCompileSet(Allow, Policy{"p", permissions, []Clause{Always{}}})
 	h.Pattern, permissions[1] = Exact("changed"), Always{}
 	if !s.Decide(&Request{HTTP: true, Headers: fakeHeaders{"x-a": {"a"}}}).Allowed {
-		t.Error("the set changed with the header")
+		t.Error("modifying the header clause changed the compiled set, want a copy")
 	}
 	if s.Decide(&Request{HTTP: true}).Allowed {
-		t.Error("the set changed with the slice")
+		t.Error("modifying the clause slice changed the compiled set, want a copy")
 	}
 }
 
@@ -441,12 +441,12 @@ func TestNilPolicySetAllowsRequests(t *testing.T) {
 		t.Errorf("Decide() on a nil set = a nil set says %+v, want %+v", d, want)
 	}
 	if x := s.Explain(&Request{}); !reflect.DeepEqual(x, Explanation{Decision: want, Nearest: -1}) {
-		t.Errorf("a nil set explains %+v", x)
+		t.Errorf("Explain() on a nil set = a nil set explains %+v, want allowed without a nearest policy", x)
 	}
 	if got := s.Explain(&Request{}).String(); got != "allowed: no policy is enforced\n" {
-		t.Errorf("a nil set explains %q", got)
+		t.Errorf(`Explain() on a nil set = a nil set explains %q, want "allowed: no policy is enforced"`, got)
 	}
 	if (Decision{}).Allowed {
-		t.Error("the zero Decision allows")
+		t.Error("the zero Decision is allowed, want denied")
 	}
 }

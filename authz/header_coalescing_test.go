@@ -28,10 +28,10 @@ func TestMatchingOneValueOfRepeatedHeaderDeniesButNeverAllows(t *testing.T) {
 		r := &Request{HTTP: true, Headers: fakeHeaders{lowerASCII(c.name): c.lines}}
 		policy := Policy{"p", []Clause{h}, []Clause{Always{}}}
 		if got := mustCompileSet(Allow, policy).Decide(r).Allowed; got != c.allows {
-			t.Errorf("%s %q wants %s: allowed is %v", c.name, c.lines, &c.pattern, got)
+			t.Errorf("header %s %q against %s: allowed = %v, want %v", c.name, c.lines, &c.pattern, got, c.allows)
 		}
 		if got := !mustCompileSet(Deny, policy).Decide(r).Allowed; got != c.denies {
-			t.Errorf("%s %q wants %s: denied is %v", c.name, c.lines, &c.pattern, got)
+			t.Errorf("header %s %q against %s: denied = %v, want %v", c.name, c.lines, &c.pattern, got, c.denies)
 		}
 	}
 }

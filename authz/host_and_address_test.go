@@ -81,14 +81,16 @@ func TestDenyPolicyCanMatchHostsCaseSensitively(t *testing.T) {
 		}
 		r := &Request{HTTP: true, Method: "GET", Path: "/", Authority: "ADMIN0.example"}
 		if s.Decide(r).Allowed {
-			t.Errorf("%d policies: another case passes", n)
+			t.Errorf("%d policies: another case passes policies: a host in another letter case was allowed, want it "+
+				"denied", n)
 		}
 		s.KeepHostCase()
 		if !s.Decide(r).Allowed {
-			t.Errorf("%d policies: another case is denied", n)
+			t.Errorf("%d policies: another case is denied policies: a host in another letter case was denied, want "+
+				"it allowed", n)
 		}
 		if r.Authority = "admin0.example"; s.Decide(r).Allowed {
-			t.Errorf("%d policies: the host itself passes", n)
+			t.Errorf("%d policies: the host itself passes policies: the exact host was allowed, want it denied", n)
 		}
 	}
 	(*PolicySet)(nil).KeepHostCase() // must accept a nil set
@@ -110,7 +112,7 @@ func TestCaseSensitiveHostOptionAppliesToNestedClauses(t *testing.T) {
 		s.KeepHostCase()
 		for host, want := range map[string]bool{"admin.example": false, "ADMIN.example": true} {
 			if got := s.Decide(&Request{HTTP: true, Method: "GET", Authority: host}).Allowed; got != want {
-				t.Errorf("in %s: %s is allowed: %v", name, host, got)
+				t.Errorf("%s: host %s allowed = %v, want %v", name, host, got, want)
 			}
 		}
 	}
@@ -150,7 +152,8 @@ func TestUnknownPeerIdentityFailsClosed(t *testing.T) {
 			}
 			r.PeerUnknown = true
 			if got := s.Decide(r).Allowed; got != c.allowedUnknown {
-				t.Errorf("%v %s, %d policies: anybody allowed %v", c.action, s.Explain(r), n, got)
+				t.Errorf("%v %s, %d policies: unknown peer allowed = %v, want %v",
+					c.action, s.Explain(r), n, got, c.allowedUnknown)
 			}
 			r.FilterState = fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
 			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true,

@@ -140,7 +140,8 @@ func TestIndexSizeIsBounded(t *testing.T) {
 		}
 	}
 	if clauses := policies * headers * values; entries > 2*clauses || len(nodes) == 1 {
-		t.Errorf("%d entries in %d nodes for %d clauses", entries, len(nodes), clauses)
+		t.Errorf("the index has %d entries in %d nodes, want several nodes and at most twice the %d clauses",
+			entries, len(nodes), clauses)
 	}
 }
 
@@ -153,7 +154,7 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	if !slices.ContainsFunc(s.indexedRequestAttributes, func(a indexedRequestAttribute) bool {
 		return a.name == fmt.Sprint(maxIndexedAttributes)
 	}) {
-		t.Error("the one header that two policies ask about is not looked up")
+		t.Error("the most frequent header is not indexed, want it indexed")
 	}
 }
 

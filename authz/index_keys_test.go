@@ -145,7 +145,7 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 		}
 	}
 	if got := strings.Count(formatConditions(t, And(newOrOfHeaderClauses(33))), "header"); got != 32 {
-		t.Errorf("%d conditions are read off an And of 33", got)
+		t.Errorf("extracted %d conditions are read off an And of 33 conditions from an And of 33, want 32", got)
 	}
 }
 
@@ -160,7 +160,8 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
 		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil ||
 		enough.index == nil {
-		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
+		t.Errorf("index built for five policies = %v and for six = %v, want false and true",
+			few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{
@@ -174,7 +175,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 			}
 			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWithClauses("p", c)), ordered} {
 				if got := s.indexedRequestAttributes != nil; got != (n == 10) {
-					t.Errorf("%d alternatives in %T: an index: %v", n, c, got)
+					t.Errorf("%d alternatives in %T: indexed = %v, want %v", n, c, got, n == 10)
 				}
 			}
 		}
@@ -190,6 +191,7 @@ func TestIndexLimitsAttributeCount(t *testing.T) {
 	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
 		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {
-		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
+		t.Errorf("conditions of the last, an extra and again the last attribute = %v, %v, %v, want only the extra "+
+			"one nil", last, further, again)
 	}
 }

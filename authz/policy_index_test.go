@@ -325,7 +325,8 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	// misses are common.
 	if t.Logf("%d rounds, %d by an index, %d matched", all, indexed, matched); indexed < all/2 || matched < all/4 ||
 		matched > all*9/10 {
-		t.Errorf("%d of %d rounds are by an index, %d matched", indexed, all, matched)
+		t.Errorf("%d of %d rounds used an index and %d matched, want at least half indexed and 25%% to 90%% matched",
+			indexed, all, matched)
 	}
 }
 
@@ -352,7 +353,7 @@ func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
 			}
 		}
 		if d := s.Decide(&Request{HTTP: true, Authority: host}); d.Policy != p.Name {
-			t.Errorf("policy %d: decided by %q", i, d.Policy)
+			t.Errorf("policy %d: Decide() names %q, want %q", i, d.Policy, p.Name)
 		}
 	}
 }
@@ -375,14 +376,15 @@ func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 	}
 	s := mustCompileSet(Allow, policies...)
 	if len(s.indexedRequestAttributes) != maxIndexedAttributes {
-		t.Errorf("%d attributes are looked up", len(s.indexedRequestAttributes))
+		t.Errorf("%d attributes are looked up attributes are indexed, want %v",
+			len(s.indexedRequestAttributes), maxIndexedAttributes)
 	}
 	for _, p := range policies {
 		h := p.Permissions[0].(*Header)
 		headers[h.Name] = []string{h.Pattern.textToMatch}
 		r := &Request{HTTP: true, Headers: headers}
 		if d := s.Decide(r); d.Policy != p.Name {
-			t.Errorf("decided by %q, not %q", d.Policy, p.Name)
+			t.Errorf("Decide() names policy %q, want %q", d.Policy, p.Name)
 		}
 		if problem := diffIndexAndLinear(s, r); problem != "" {
 			t.Errorf("the index and the linear search disagree: %v", problem)

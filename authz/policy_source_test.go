@@ -34,7 +34,7 @@ func TestParseSource(t *testing.T) {
 		"-ns[a]-policy[b]-rule[1]",
 	} {
 		if got, ok := ParseSource(name); ok || !got.IsZero() {
-			t.Errorf("%q is read as %+v", name, got)
+			t.Errorf("ParseSource(%q) = %+v, %v, want a zero Source and false", name, got, ok)
 		}
 	}
 }

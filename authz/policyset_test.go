@@ -41,17 +41,18 @@ func TestDecisionsForEachAction(t *testing.T) {
 		}
 		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) ||
 			s.Action() != c.action || s.Len() != 1 {
-			t.Errorf("%v: %d policies of %v decide %v", c.action, s.Len(), s.Action(), all)
+			t.Errorf("%v: the set has %d policies, action %v and decisions %v, want one policy with a match and a miss",
+				c.action, s.Len(), s.Action(), all)
 		}
 		for d := range s.Decisions() {
 			if d != c.match {
-				t.Errorf("%v: the first is %v", c.action, d)
+				t.Errorf("%v: first decision = %v, want %v", c.action, d, c.match)
 			}
 			break
 		}
 	}
 	if all := slices.Collect((*PolicySet)(nil).Decisions()); all != nil {
-		t.Errorf("a nil set decides %v", all)
+		t.Errorf("Decisions() of a nil set = a nil set decides %v, want none", all)
 	}
 }
 
@@ -108,12 +109,14 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny",
 		"allowed by dry allow"} ||
 		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
-		t.Errorf("all match: %v, stage %d, %q", v, v.Stage, names(v))
+		t.Errorf("Decide() with every stage matching = all match: %v, stage %d, %q, want allowed at stage 4, subject "+
+			"to the provider", v, v.Stage, names(v))
 	}
 	v = chain.Decide(requestWithHeaders())
 	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} ||
 		v.Stage != 4 || v.Allowed {
-		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
+		t.Errorf("Decide() with no stage matching = none matches: %v, stage %d, %q, want denied at stage 4",
+			v, v.Stage, names(v))
 	}
 	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
 		t.Errorf("Decide() of an empty chain = no stages: %#v, want allowed at stage -1", v)

@@ -133,7 +133,7 @@ func TestInChainExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 		return ""
 	})
 	if first == 0 {
-		t.Error("the first ALLOW policy never denied anything: the test shows little")
+		t.Error("the first ALLOW policy never denied a request, want at least one such case")
 	}
 }
 

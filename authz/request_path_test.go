@@ -112,7 +112,7 @@ func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}
 	if !singleClausePolicyAllows(Allow, &Path{Prefix("/cart/")}, 1, r) ||
 		!singleClausePolicyAllows(Deny, &Path{Exact("/admin")}, 1, r) {
-		t.Error("the path was changed")
+		t.Error("the prenormalized path was normalized again, want it unchanged")
 	}
 }
 
@@ -128,7 +128,7 @@ func TestIgnoredPathParameters(t *testing.T) {
 		}
 		if got := !singleClausePolicyAllows(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
 			r); got != (path == "/admin") {
-			t.Errorf("%s by the header: denied %v", path, got)
+			t.Errorf("%s: denied by a :path header rule = %v, want %v", path, got, !got)
 		}
 	}
 }
@@ -176,6 +176,6 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 	}
 	tcp := *r
 	if tcp.HTTP = false; !singleClausePolicyAllows(Deny, &Path{Exact("/café")}, 1, &tcp) {
-		t.Error("a connection has a path")
+		t.Error("a DENY on a path matched a TCP connection, want it allowed")
 	}
 }

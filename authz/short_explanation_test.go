@@ -24,7 +24,7 @@ func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 		t.Errorf("Why() = %+v, want policy b with one reason, and 4 of 4 policies examined", w)
 	}
 	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
-		t.Errorf("within four clauses: %+v", w)
+		t.Errorf("Why() with a budget of 4 = within four clauses: %+v, want only policy a examined", w)
 	}
 	r.Headers = fakeHeaders{"x-d": {"yes"}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
@@ -134,7 +134,7 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 			full := s.Explain(r).Policies[0]
 			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
 				!reflect.DeepEqual(w.Policy, full) {
-				t.Errorf("%s, with just enough: %+v", name, w)
+				t.Errorf("%s: Why() with an exact budget = %+v, want the full explanation", name, w)
 			}
 			want := Why{Decision: d, Policies: 1}
 			if d.Allowed { // the deciding policy is still named
@@ -159,7 +159,7 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	}
 	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
 		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
-		t.Errorf("of a nil set: %+v", w)
+		t.Errorf("Why() on a nil set = of a nil set: %+v, want allowed", w)
 	}
 }
 

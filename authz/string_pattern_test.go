@@ -44,7 +44,7 @@ func TestPattern(t *testing.T) {
 			}
 		}
 		if got := c.pattern.String(); got != c.described {
-			t.Errorf("%s is described as %s", c.described, got)
+			t.Errorf("String() = %s, want %s", got, c.described)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func FuzzWithoutFolding(f *testing.F) {
 			t.Fatalf("compiling %q, the expansion of %q: %v", written, expr, err)
 		}
 		if got, want := re.MatchString(v), plain.MatchString(v); got != want {
-			t.Errorf("%q as %q on %q: %v, not %v", expr, written, v, got, want)
+			t.Errorf("%q expanded to %q: MatchString(%q) = %v, want %v", expr, written, v, got, want)
 		}
 	})
 }
@@ -305,6 +305,6 @@ func TestGlobMatchingAgreesWithRegexpPackage(t *testing.T) {
 		}
 	}
 	if globs < all/4 || matched < all/4 {
-		t.Errorf("only %d globs and %d matches: the test shows little", globs, matched)
+		t.Errorf("tested %d globs with %d matches, want at least %v of each", globs, matched, all/4)
 	}
 }

@@ -83,7 +83,7 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 				t.Errorf("%s: decided by %q, want %q", name, d.Policy, policy.Name)
 			}
 			if limit := 3 * policies; r.filterStateReads > limit {
-				t.Errorf("%s: %d policies are tried %d times", name, policies, r.filterStateReads)
+				t.Errorf("%s: %d policies caused %d reads, want at most %v", name, policies, r.filterStateReads, limit)
 			}
 		}
 	}

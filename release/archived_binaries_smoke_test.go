@@ -36,7 +36,7 @@ func TestArchivesContainWorkingBinaries(t *testing.T) {
 			}
 			binary := filepath.Join(unpacked, target.binaryName())
 			if info, err := os.Stat(binary); err != nil || info.Mode().Perm() != 0o755 {
-				t.Errorf("the program: %v, mode %v", err, info.Mode())
+				t.Errorf("Stat() of the binary = the program: %v, mode %v, want mode 0755", err, info.Mode())
 			}
 			switch target.os {
 			case "linux":
@@ -53,7 +53,7 @@ func TestArchivesContainWorkingBinaries(t *testing.T) {
 					t.Errorf("Mach-O file = %v for %v, want an executable for %v", f.Type, f.Cpu, want)
 				}
 				if target.arch == "arm64" && !hasCodeSignature(f) {
-					t.Error("not signed: macOS ends such a program at its start")
+					t.Error("the arm64 binary is not signed, want a signature, which macOS requires")
 				}
 			case "windows":
 				f, err := pe.Open(binary)
@@ -143,6 +143,6 @@ func smokeTest(t *testing.T, version string, command ...string) {
 	}
 	out, err := runInDir(t, dir, nil, append(command, "demo", "--once")...)
 	if err != nil || !strings.Contains(out, "403") {
-		t.Errorf("waypoint demo --once: %s, %v", out, err)
+		t.Errorf("waypoint demo --once = waypoint demo --once: %s, %v, want a 403 in the output", out, err)
 	}
 }

@@ -58,7 +58,7 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 			if text := string(readFile(t, filepath.Join(root,
 				"usr/share/doc/gowaypoint/copyright"))); !strings.Contains(text, "Apache License") ||
 				!strings.Contains(text, "google.golang.org/grpc") {
-				t.Error("the licences are not there")
+				t.Error("the copyright file lacks the Apache License or the gRPC entry")
 			}
 		})
 	}

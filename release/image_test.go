@@ -105,7 +105,7 @@ func runInChroot(t *testing.T, root, version string) {
 	c.SysProcAttr = &syscall.SysProcAttr{Chroot: root, Credential: &syscall.Credential{Uid: 1337, Gid: 1337}}
 	out, err := c.CombinedOutput()
 	if err != nil || string(out) != version+"\n" {
-		t.Errorf("in the image: %s, %v", out, err)
+		t.Errorf("version in the image = in the image: %s, %v, want %v", out, err, version)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 		t.Errorf("manifest = Helm does not know %+v, want Helm's media types", m)
 	}
 	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
-		t.Error("the artifact has another chart")
+		t.Error("the artifact's layer differs from the packed chart")
 	}
 	if chart := mustRun(t, "tar", "-xzOf", packed,
 		"waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {

@@ -76,6 +76,6 @@ func TestInstallAndImportFromGit(t *testing.T) {
 	run(dir, "go", "get", "github.com/gowaypoint/gowaypoint@"+commit)
 	run(dir, "go", "mod", "tidy")
 	if got := run(dir, "go", "run", "."); got != "GET 404\nPOST 403\n" {
-		t.Errorf("the program prints %s", got)
+		t.Errorf("the program printed %q, want GET 404 and POST 403", got)
 	}
 }

@@ -43,7 +43,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	requests := regexp.MustCompile(
 		`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
 	if len(requests) != 2 {
-		t.Fatalf("the page has %d requests", len(requests))
+		t.Fatalf("the README has the page has %d requests example requests, want 2", len(requests))
 	}
 	for _, r := range requests {
 		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") ||

@@ -45,7 +45,7 @@ func TestChecksumsMatchArtifacts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := strings.Count(out, ": OK\n"); got != len(files)-1 {
-		t.Errorf("%d sums for %d files:\n%s", got, len(files)-1, out)
+		t.Errorf("verified %d checksums, want %d:\n%s", got, len(files)-1, out)
 	}
 }
 
@@ -70,12 +70,12 @@ func TestSBOMListsDependencies(t *testing.T) {
 		if !slices.ContainsFunc(doc.Packages, func(p *spdx.Package) bool {
 			return p.PackageName == name && strings.HasPrefix(p.PackageVersion, want)
 		}) {
-			t.Errorf("%s is not in the list", name)
+			t.Errorf("the SBOM does not list %s is not in the list", name)
 		}
 	}
 	for _, p := range doc.Packages {
 		if p.PackageLicenseDeclared == "" || p.PackageLicenseDeclared == "NOASSERTION" {
-			t.Errorf("%s has no licence", p.PackageName)
+			t.Errorf("%s has no licence has no declared license", p.PackageName)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestFlagsKeepOrder(t *testing.T) {
 		t.Errorf("empty set prints %q, want -", got)
 	}
 	if !s.Has(FlagUpstreamRetryLimitExceeded) || s.Has(FlagNoRouteFound) || s.Has(FlagNone) {
-		t.Errorf("Has is wrong for %v", s)
+		t.Errorf("Has() on Has is wrong for %v returns a wrong result, want true only for the added flags", s)
 	}
 }
 
@@ -36,7 +36,7 @@ func TestFlagNames(t *testing.T) {
 		}
 	}
 	if _, err := ParseFlag("XX"); err == nil {
-		t.Error("ParseFlag accepts XX")
+		t.Error(`ParseFlag("XX") succeeded, want an error`)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
 		s.Set(f)
 	}
 	if !s.Has(1) || !s.Has(8) || s.Has(9) {
-		t.Errorf("full set is %v", s)
+		t.Errorf("full set = full set is %v, want flags 1 to 8 without 9", s)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestPeerStringAndStructForms(t *testing.T) {
 		t.Error(`PeerFieldGetter("identity") did not return spiffe://x`)
 	}
 	if _, ok := PeerFieldGetter("nonsense"); ok {
-		t.Error("field nonsense exists")
+		t.Error(`PeerFieldGetter("nonsense") = true, want false`)
 	}
 	if got := len(p.Struct().Fields); got != 4 {
 		t.Errorf("Struct has %d fields, want 4", got)

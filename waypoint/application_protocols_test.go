@@ -161,7 +161,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	}
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("ReadByte() after the close = after the end: %v, want EOF", err)
 	}
 	select {
 	case <-left:
@@ -292,8 +292,8 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 		}
 	}
 	if p.tunnelCount.Load() != 1 || p.connectionCount.Load() != 1 {
-		t.Errorf("%d tunnels on %d connections for 50 requests one after the other", p.tunnelCount.Load(),
-			p.connectionCount.Load())
+		t.Errorf("50 sequential requests used %d tunnels on %d connections, want 1 and 1",
+			p.tunnelCount.Load(), p.connectionCount.Load())
 	}
 	var failed atomic.Int64
 	done := make(chan struct{})

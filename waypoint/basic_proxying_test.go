@@ -193,7 +193,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if !strings.HasSuffix(string(body), "GET /hello/b?q=1\n") {
-		t.Errorf("the path is normalised: %q", body)
+		t.Errorf("response = the path is normalised: %q, want the normalized path /hello/b?q=1", body)
 	}
 	for h, want := range map[string]string{"Server": "istio-envoy", "Seen-X-Forwarded-Proto": "http",
 		"Seen-X-Forwarded-For":         "",
@@ -248,7 +248,7 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 	_, err = s.ReadHead(&h)
 	testutil.NoError(t, err)
 	if h.Status != 404 {
-		t.Errorf("not a CONNECT: %d", h.Status)
+		t.Errorf("status of a request other than CONNECT = not a CONNECT: %d, want 404", h.Status)
 	}
 }
 
@@ -324,7 +324,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 		}
 	}
 	if n := p.tunnelCount.Load(); n != 0 {
-		t.Errorf("the backend was connected to %d times", n)
+		t.Errorf("the backend got the backend was connected to %d times tunnels, want 0", n)
 	}
 }
 
@@ -406,7 +406,8 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 		t.Errorf("POST status after the policy change = after: %d, want 200", s)
 	}
 	if dials.Load() != 1 {
-		t.Errorf("%d tunnels: the point is one that was kept", dials.Load())
+		t.Errorf("the client opened %d tunnels: the point is one that was kept tunnels, want one that stays open",
+			dials.Load())
 	}
 }
 
@@ -492,7 +493,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	case err := <-ended:
 		var reset *message.ResetError
 		if !errors.As(err, &reset) {
-			t.Errorf("the session ended with %v", err)
+			t.Errorf("the session ended with the session ended with %v, want a reset", err)
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Error("the session is still open after the policy change, want it reset")

@@ -44,7 +44,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	m.server.Problems().LogChanges()
 	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {
 		if !strings.Contains(log.String(), want) {
-			t.Errorf("the log has no %s:\n%s", want, log)
+			t.Errorf("the log does not contain %s:\n%s", want, log)
 		}
 	}
 	if m.findMetricLine("waypoint_certificate_end_timestamp_seconds") == "" {

@@ -44,7 +44,7 @@ func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 	m.editMainListener(listenerEditDenyingTCP(t))
 	waitForReadError(t, session)
 	if len(m.server.CompiledConfig().WarmingChains) != 1 {
-		t.Error("the policy took effect only after the wait for the module")
+		t.Error("the push was not applied while the module is pending, want one warming chain")
 	}
 	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld/hello",

@@ -125,18 +125,19 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			}
 			for range clients {
 				if err := <-failed; err != nil {
-					t.Errorf("after %d requests and %d connections: %v", done.Load(), n.connectionCount(), err)
+					t.Errorf("a request failed after %d requests and %d connections: %v",
+						done.Load(), n.connectionCount(), err)
 				}
 			}
 			close(release)
 			body, err := io.ReadAll(long.Body)
 			if err := errors.Join(err, long.Body.Close()); err != nil || string(body) != "done" {
-				t.Errorf("the long request: %q %v", body, err)
+				t.Errorf(`body of the long request = the long request: %q %v, want "done"`, body, err)
 			}
 			a, b := served[0].Load(), served[1].Load()
 			t.Logf("%d connections; the replicas have served %d and %d requests", n.connectionCount(), a, b)
 			if min(a, b) < (a+b)/5 {
-				t.Errorf("the replicas have served %d and %d requests", a, b)
+				t.Errorf("the replicas served %d and %d requests, want at least a fifth each", a, b)
 			}
 		})
 	}
@@ -196,7 +197,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 			closed, err := get(c)
 			testutil.NoError(t, err)
 			if closed != (k == 2) {
-				t.Errorf("tunnel %d, request %d of 3: Connection: close is %t", i, k+1, closed)
+				t.Errorf("tunnel %d, request %d of 3: Connection: close = %t, want %v", i, k+1, closed, k == 2)
 			}
 		}
 	}

@@ -124,7 +124,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	}
 	if got := waitForFileLines(t, stock, 2)[1]; !strings.Contains(got,
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
-		t.Errorf("the line in Istio's format is %s", got)
+		t.Errorf("line in Istio's format = the line in Istio's format is %s, want the stock 403 without a reason", got)
 	}
 	// The second request reuses the tunnel and is never forwarded.
 	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} {
@@ -149,7 +149,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		return nil
 	})
 	if strings.Contains(log.String(), "token=x") {
-		t.Error("the log of denials has a query")
+		t.Error("the denial log contains the query, want it omitted")
 	}
 	var b bytes.Buffer
 	testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))

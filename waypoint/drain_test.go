@@ -52,7 +52,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	select {
 	case <-arrived:
 	case a := <-slow:
-		t.Fatalf("the slow request has not arrived: %+v", a)
+		t.Fatalf("the slow request ended before it reached the backend: the slow request has not arrived: %+v", a)
 	}
 
 	began := time.Now()
@@ -70,18 +70,18 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		t.Error("Ready() during the drain = nil, want an error")
 	}
 	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
-		t.Errorf("a new tunnel: %v", err)
+		t.Errorf("Open() during the drain = a new tunnel: %v, want ErrGoAway", err)
 	}
 	// Clients that have not yet seen the endpoint's removal are still served on
 	// a new connection.
 	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello",
 		""); s != 200 || b != "done" {
-		t.Errorf("a late client: %d %q", s, b)
+		t.Errorf(`response to a late client = a late client: %d %q, want 200 "done"`, s, b)
 	}
 	close(release)
 	if a := <-slow; a.err != nil || a.status != 200 || a.body != "done" {
-		t.Errorf("the request in flight: %+v", a)
+		t.Errorf(`result of the request in flight = the request in flight: %+v, want 200 "done"`, a)
 	}
 	select {
 	case err := <-m.waypointExitErr:
@@ -130,11 +130,11 @@ func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	m.ads.stop()
 	for range 20 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-			t.Fatalf("while istiod is away: %d", s)
+			t.Fatalf("GET status during the istiod outage = while istiod is away: %d, want 200", s)
 		}
 	}
 	if err := m.server.Ready(); err != nil {
-		t.Errorf("not ready while istiod is away: %v", err)
+		t.Errorf("Ready() during the istiod outage = not ready while istiod is away: %v, want nil", err)
 	}
 	m.editMainListener(removeRBACFilters)
 	m.ads.restart()

@@ -69,7 +69,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 			}
 			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 ||
 				strings.Contains(log.String(), "token=x") {
-				t.Errorf("the log has\n%s", log.String())
+				t.Errorf("log:\nthe log has\n%s\nwant at most one failure line (none if quiet), without the query",
+					log.String())
 			}
 			var b bytes.Buffer
 			testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))

@@ -83,7 +83,7 @@ func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		if err := slow.RecvMsg(&wrapperspb.BytesValue{}); err != nil {
-			t.Fatalf("after %d of %d messages: %v", i, messages, err)
+			t.Fatalf("RecvMsg() failed after %d of %d messages: %v", i, messages, err)
 		}
 	}
 	for name, s := range map[string]grpc.ClientStream{"idle": idle, "slow": slow} {

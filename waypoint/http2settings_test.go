@@ -53,6 +53,7 @@ func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	}
 	if got[http2.SettingMaxConcurrentStreams] != streams || got[http2.SettingInitialWindowSize] != streamWindow ||
 		window != connectionWindow {
-		t.Errorf("got the settings %v and a connection window of %d", got, window)
+		t.Errorf("got the settings %v and a connection window of %d, want %v streams and windows of %v and %v",
+			got, window, streams, streamWindow, connectionWindow)
 	}
 }

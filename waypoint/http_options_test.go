@@ -118,11 +118,13 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	testutil.NoError(t, err)
 	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") ||
 		!strings.Contains(got, "\r\nserver: ") {
-		t.Errorf("the client gets\n%s", got)
+		t.Errorf("response headers:\nthe client gets\n%s\nwant the endpoint's spelling, and added headers in lower "+
+			"case", got)
 	}
 	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") ||
 		!strings.Contains(got, "\r\nx-request-id: ") {
-		t.Errorf("the endpoint gets\n%s", got)
+		t.Errorf("request headers:\nthe endpoint gets\n%s\nwant the client's spelling, and added headers in lower case",
+			got)
 	}
 }
 
@@ -231,7 +233,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	select {
 	case <-closed:
 	case err := <-ended:
-		t.Errorf("the client's connection ends first: %v", err)
+		t.Errorf("the client's connection ended with the client's connection ends first: %v, want the upstream one "+
+			"to close first", err)
 	case <-time.After(20 * time.Second):
 		t.Error("the idle upstream connection is still open after 20s, want it closed")
 	}
@@ -294,7 +297,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	select {
 	case got := <-copies:
 		if got != "helloworld:5000-shadow one two three <nil>" {
-			t.Errorf("the copy is %q", got)
+			t.Errorf("mirrored request = the copy is %q, want the whole body at helloworld:5000-shadow", got)
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Fatal("timed out waiting for the mirrored request")
@@ -303,6 +306,6 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		t.Errorf("an upload whose copy is stuck: %s", resp.Status)
+		t.Errorf("status of an upload with a stalled mirror = an upload whose copy is stuck: %s, want 200", resp.Status)
 	}
 }

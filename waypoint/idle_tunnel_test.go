@@ -96,7 +96,7 @@ func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 		testutil.NoError(t, err)
 		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
 		if status, last := send(i, begun+"\r\n"); status != 200 || last {
-			t.Fatalf("the first request: %d, last %t", status, last)
+			t.Fatalf("first request: status = %d with close = %t, want 200 and false", status, last)
 		}
 		fmt.Fprint(conn, cases[i].before)
 	}

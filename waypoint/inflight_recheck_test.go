@@ -224,7 +224,7 @@ func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 		o.checkEcho(t)
 	}
 	if n := calls.Load(); n != int64(streams) {
-		t.Errorf("the service was called %d times for %d requests", n, streams)
+		t.Errorf("the service was called %d times for %d requests, want one call each", n, streams)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
 			// ReadAll returns only if the waypoint closes the tunnel.
 			if response, _ := io.ReadAll(tunnel); (len(response) > 0) != (drainTime == time.Hour) {
-				t.Errorf("got the response %q", response)
+				t.Errorf("response = got the response %q, want one only while the tunnel drains", response)
 			}
 		})
 	}

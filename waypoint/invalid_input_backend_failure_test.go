@@ -94,7 +94,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		if line, err := bufio.NewReader(conn).ReadString('\n'); line != "220 who are you?\n" {
-			t.Errorf("the TCP service: %q %v", line, err)
+			t.Errorf("greeting of the TCP service = the TCP service: %q %v, want 220", line, err)
 		}
 	}
 	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
@@ -216,7 +216,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 		_ = conn.Close()
 	}
 	if n := reached.Load(); n != 0 {
-		t.Errorf("%d of them reached the backend", n)
+		t.Errorf("%d of them reached the backend malformed requests reached the backend, want 0", n)
 	}
 }
 
@@ -297,7 +297,8 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 		t.Errorf("response after the backend closed = breaks off: %d %q, want 503 for connection termination", s, body)
 	}
 	if n := broken.Load(); n != 1 {
-		t.Errorf("a request that may have been acted on was sent %d times", n)
+		t.Errorf("a possibly processed request was sent a request that may have been acted on was sent %d times "+
+			"times, want 1", n)
 	}
 
 	// If one of two endpoints is down, clients see no errors.

@@ -45,7 +45,8 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden {
-		t.Errorf("%d: the route of /ws allowed an upgrade of /hello", resp.StatusCode)
+		t.Errorf("status = %d: the route of /ws allowed an upgrade of /hello, want 403, because the route of /ws "+
+			"must not allow an upgrade of /hello", resp.StatusCode)
 	}
 }
 
@@ -128,7 +129,8 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden || resp.Header.Get("Server") != "istio-envoy" {
-		t.Errorf("%d, %q: not the HTTP chain", resp.StatusCode, resp.Header.Get("Server"))
+		t.Errorf("status and server = %d, %q: not the HTTP chain, want 403 from the HTTP chain",
+			resp.StatusCode, resp.Header.Get("Server"))
 	}
 }
 

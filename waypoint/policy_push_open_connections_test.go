@@ -256,7 +256,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			// The read below reveals an error.
 			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n")
 			if response, _ := io.ReadAll(silent); len(response) > 0 {
-				t.Errorf("a silent tunnel is served: %q", response)
+				t.Errorf("response on the denied tunnel = a silent tunnel is served: %q, want none", response)
 			}
 			for version, h := range clients {
 				began := time.Now()
@@ -269,7 +269,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 				}
 			}
 			if n := served.Load() - before; n > 0 {
-				t.Errorf("%d requests were served", n)
+				t.Errorf("%d requests were served requests were served after the denial, want 0", n)
 			}
 		})
 	}

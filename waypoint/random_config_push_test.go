@@ -177,10 +177,10 @@ func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long ma
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
-				t.Errorf("service %d, %s: %s, and from a fresh waypoint %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
-					w, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+				t.Errorf("service %d, %s = %s, want a fresh waypoint's %s\nbefore %v\nnow %v\nCONNECT %v",
+					i, q, g, w, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			case same && g != s.lastResponseByTestRequest[q]:
-				t.Errorf("service %d, %s: %s, and before the push %s\nbefore %v\nnow    %v\nCONNECT %v", i, q, g,
+				t.Errorf("service %d, %s = %s, want %s as before the push\nbefore %v\nnow %v\nCONNECT %v", i, q, g,
 					s.lastResponseByTestRequest[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
 			}
 			x.scenarioCoverageCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++

@@ -73,7 +73,7 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 			}
 		}
 		if have != end+simpleResponseBodySize {
-			t.Errorf("%d bytes too many", have-end-simpleResponseBodySize)
+			t.Errorf("the response has %d bytes too many extra bytes, want 0", have-end-simpleResponseBodySize)
 			return
 		}
 	}
@@ -108,8 +108,8 @@ func TestAllocationsPerRequest(t *testing.T) {
 		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels,
 			proxied, direct)
 		if proxied-direct > row.limit {
-			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels,
-				proxied-direct, row.limit)
+			t.Errorf("%d tunnels: got %.2f allocations per request, want at most %.1f",
+				row.tunnels, proxied-direct, row.limit)
 		}
 	}
 }

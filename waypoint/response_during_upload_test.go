@@ -98,7 +98,7 @@ func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 		line, _, _ := strings.Cut(rest, "\n")
 		ms, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)
 		if err != nil || ms > 900 {
-			t.Errorf("the request has taken %v ms, %v", ms, err)
+			t.Errorf("request duration = %v ms (error: %v), want at most 900", ms, err)
 		}
 		return nil
 	})
@@ -166,7 +166,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 				defer func() { _ = c.Close() }()
 				_ = c.SetDeadline(time.Now().Add(20 * time.Second))
 				if _, err := io.WriteString(c, "POST /hello HTTP/1.1\r\nHost: a\r\n"+request); err != nil {
-					t.Error("the request cannot be sent:", err)
+					t.Errorf("writing the request: %v", err)
 				}
 				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 				if err != nil {

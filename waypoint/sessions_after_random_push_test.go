@@ -167,8 +167,8 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 		got := s.openSession(kind, existingClients[kind], service)
 		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
 			(!s.configFeatures.hasFeatureWithSupportLevel(featureInvalid) || got == sessionAdmitted) {
-			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got,
-				freshResult, s.configFeatures)
+			t.Errorf("service %d, new %s = %s, want a fresh waypoint's %s\nnow %v",
+				service, kind, got, freshResult, s.configFeatures)
 		}
 	}
 }

@@ -128,7 +128,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	}
 	conn, r, line := dialAndReadServerGreeting(t, c, tcpServiceAddr)
 	if line != "220 who are you?\n" {
-		t.Fatalf("without a policy: %q", line)
+		t.Fatalf("greeting without a policy = without a policy: %q, want 220", line)
 	}
 	if err := sendHello(conn, r, "Open.example"); err != nil {
 		t.Fatal(err)
@@ -178,7 +178,7 @@ func TestListenerFiltersTimeout(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
 	if _, _, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr); line != "" {
-		t.Errorf("the server was heard: %q", line)
+		t.Errorf("greeting after the timeout = the server was heard: %q, want none", line)
 	}
 	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
 		listenerEditDenyingSNI(t, "late.example"))
@@ -200,7 +200,7 @@ func TestListenerFiltersTimeout(t *testing.T) {
 		_, err := io.WriteString(conn, payload)
 		testutil.NoError(t, err)
 		if line, err := r.ReadString('\n'); passes != (err == nil) {
-			t.Errorf("a late hello for %q: %q %v", name, line, err)
+			t.Errorf("late ClientHello for %q: greeting = %q, %v, want allowed = %v", name, line, err, passes)
 		}
 		_ = conn.Close()
 	}

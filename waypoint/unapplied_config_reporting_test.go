@@ -131,7 +131,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		return nil
 	})
 	if line := m.findMetricLine(series); line != "" {
-		t.Errorf("the metric still has %s", line)
+		t.Errorf("metric = the metric still has %s, want no series", line)
 	}
 }
 
@@ -167,7 +167,8 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
 	if s := get(); s != 200 || len(m.server.UnsupportedConfigReport().FailClosedResources) > 0 {
-		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.UnsupportedConfigReport().FailClosedResources)
+		t.Fatalf("while the chain is warming: status %d, refusals %v, want 200 and none",
+			s, m.server.UnsupportedConfigReport().FailClosedResources)
 	}
 	warm := func() error {
 		if len(m.server.CompiledConfig().WarmingChains) > 0 {
@@ -185,6 +186,6 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("does not come")) })
 	testutil.Eventually(t, "the timeout", warm)
 	if s := get(); s != 500 {
-		t.Errorf("%d without a filter that could deny", s)
+		t.Errorf("status while a filter that can deny is missing = %d without a filter that could deny, want 500", s)
 	}
 }

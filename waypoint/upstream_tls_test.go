@@ -187,10 +187,10 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 		t.Errorf("%d requests failed requests failed, want 0", failed)
 	}
 	if n := plain.Load(); n > 0 {
-		t.Errorf("%d requests in plain text", n)
+		t.Errorf("%d requests in plain text requests were sent in plaintext, want 0", n)
 	}
 	if _, err := ws.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
-		t.Errorf("a WebSocket in plain text ended with %v", err)
+		t.Errorf("the plaintext WebSocket ended with a WebSocket in plain text ended with %v, want a reset", err)
 	}
 }
 

@@ -115,7 +115,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	m.pushWasmPluginConfig(modules.URL+"/next", "two")
 	for range 20 {
 		if got := fetchGreeting(); got != "one" {
-			t.Fatalf("greeting %q before its module is there", got)
+			t.Fatalf(`greeting before the new module loaded = greeting %q before its module is there, want "one"`, got)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}

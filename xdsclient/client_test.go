@@ -32,7 +32,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		}
 	}
 	if _, err := New(good, nil); err == nil {
-		t.Error("a nil handler was taken")
+		t.Error("New() with a nil handler succeeded, want an error")
 	}
 }
 
@@ -47,10 +47,10 @@ func TestBackoffDelayRange(t *testing.T) {
 		}
 	}
 	if got := b.delay(1<<30, 0); got != b.Max/2 {
-		t.Errorf("after very many attempts: %v", got)
+		t.Errorf("delay() after many attempts = after very many attempts: %v, want %v", got, b.Max/2)
 	}
 	if got := (Backoff{Initial: time.Minute}).withDefaults().Max; got != time.Minute {
-		t.Errorf("Max below Initial: %v", got)
+		t.Errorf("Max below Initial = Max below Initial: %v, want it raised to 1m", got)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 				at += c.backoff.randomDelay(n)
 			}
 			if late := at - outage; late > c.latest {
-				t.Errorf("%s: a client is back after %v", name, late)
+				t.Errorf("%s: a client reconnected after %v, want within %v", name, late, c.latest)
 			}
 			slots[(at-outage)/(time.Duration(c.slotMillis)*time.Millisecond)]++
 		}
@@ -150,7 +150,7 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	}
 	// Only the first response is treated as complete.
 	if u := m.receiveResponse(clusterResponse(1)); u != nil {
-		t.Errorf("the second response removed %d", len(u.Removed))
+		t.Errorf("the second response removed the second response removed %d resources, want no update", len(u.Removed))
 	}
 	m.finishResponse(nil, time.Now())
 }

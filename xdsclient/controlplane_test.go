@@ -179,7 +179,7 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		return cp.sawRequest("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
 	})
 	if got := h.acceptedNames(TypeListener); got != "l1 l3" {
-		t.Errorf("listeners in force: %q", got)
+		t.Errorf(`accepted listeners = listeners in force: %q, want "l1 l3"`, got)
 	}
 	s := c.Snapshot(TypeListener)
 	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil ||
@@ -208,7 +208,7 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 		return c.Status().Failures >= 3 && !c.Status().Connected
 	})
 	if got := h.acceptedNames(TypeCluster); got != "a b" {
-		t.Errorf("in force while istiod is away: %q", got)
+		t.Errorf(`accepted clusters during the outage = in force while istiod is away: %q, want "a b"`, got)
 	}
 	before := h.updateLog()
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, newListener("l1"))
@@ -220,7 +220,7 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
 	if n := lines.Count("failed to get configuration"); n != 1 {
-		t.Errorf("the outage was logged %d times", n)
+		t.Errorf("the outage was logged %d times, want 1", n)
 	}
 }
 
@@ -246,10 +246,10 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 			return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b"
 		})
 		if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
-			t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
+			t.Errorf("a was applied %d times, want 2:\n%s", n, h.updateLog())
 		}
 		if n := lines.Count("failed to get configuration"); n != 0 {
-			t.Errorf("recycling was reported as a failure, %d times", n)
+			t.Errorf("recycling was logged as a failure recycling was reported as a failure, %d times times, want 0", n)
 		}
 	})
 }
@@ -288,6 +288,6 @@ func TestTokenAndRootsAreReloaded(t *testing.T) {
 		return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected
 	})
 	if n := lines.Count("failed to get configuration"); n != 4 {
-		t.Errorf("four reasons were logged as %d", n)
+		t.Errorf("logged four reasons were logged as %d failures, want 4 distinct reasons", n)
 	}
 }

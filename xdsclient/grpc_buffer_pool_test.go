@@ -35,7 +35,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			parts = append(parts, p)
 		}
 		if n := len(f.offHeapBlocks.blocks); n > 170/(blockBytesBeforeSwitching>>20)+1 {
-			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
+			t.Fatalf("round %d: %d blocks for 170 MB, want at most %v", round, n, 170/(blockBytesBeforeSwitching>>20)+1)
 		}
 		f.releaseIdleBlocks() // all buffers are still in use
 		for i, p := range parts {
@@ -50,7 +50,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 		t.Error("an idle pool holds blocks, want none")
 	}
 	if p := f.Get(largeBlockSize + 1); len(*p) != largeBlockSize+1 {
-		t.Error("a part larger than a block")
+		t.Errorf("Get() of more than a block returned %v bytes, want %v", len(*p), largeBlockSize+1)
 	}
 }
 
@@ -71,10 +71,10 @@ func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 		}
 		before = now
 		if len(f.offHeapBlocks.blocks) > 2 {
-			t.Fatalf("push %d: %d blocks, and only two pushes are in memory", push, len(f.offHeapBlocks.blocks))
+			t.Fatalf("push %d: the pool has %d blocks, want at most 2", push, len(f.offHeapBlocks.blocks))
 		}
 		if used := len(f.currentBlock.memory) - len(f.unallocatedSpace); used > 41<<20 {
-			t.Fatalf("push %d: %d bytes of a block have been touched", push, used)
+			t.Fatalf("push %d: %d bytes of the block are used, want at most 41 MiB", push, used)
 		}
 	}
 }
@@ -129,7 +129,8 @@ func TestMessagesAreReadWithoutCopying(t *testing.T) {
 		b, last, free := f.readMessage(message)
 		message.Free() // as gRPC does after Unmarshal
 		if len(last) != c.last || !bytes.Equal(slices.Concat(b, last), want) {
-			t.Errorf("%s: %d and %d bytes of %d", c.what, len(b), len(last), len(want))
+			t.Errorf("%s: readMessage() = %d and %d bytes, want %d in total and %v in the last part",
+				c.what, len(b), len(last), len(want), c.last)
 		}
 		if c.after > 0 && bytes.Count(others[len(others)-1].ReadOnlyData(), []byte{99}) != c.after {
 			t.Errorf("%s: the next message was overwritten", c.what)
@@ -137,7 +138,7 @@ func TestMessagesAreReadWithoutCopying(t *testing.T) {
 		free()
 		others.Free()
 		if f.buffersInUse != 0 {
-			t.Errorf("%s: %d parts were not given back", c.what, f.buffersInUse)
+			t.Errorf("%s: %d buffers are still in use, want 0", c.what, f.buffersInUse)
 		}
 	}
 }
@@ -185,11 +186,11 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 		for name, want := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {
 			r, ok := c.Get(TypeListener, name+string(rune('a'+i)))
 			if !ok {
-				t.Fatalf("%s of response %d is not there", name, i)
+				t.Fatalf("%s of response %d is missing from the cache", name, i)
 			}
 			l := &listenerv3.Listener{}
 			if err := proto.Unmarshal(r.Bytes(), l); err != nil || l.GetStatPrefix() != string(want) {
-				t.Errorf("%s of response %d is not what was sent", name, i)
+				t.Errorf("cached %s of response %d differs from the sent resource", name, i)
 			}
 		}
 	}

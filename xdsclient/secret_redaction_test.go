@@ -34,11 +34,11 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	}
 	u := send("plain secret 1")
 	if got := string(u.Changed[0].Value); got != "plain " {
-		t.Errorf("the handler gets %q", got)
+		t.Errorf("the handler received the handler gets %q, want the secret redacted", got)
 	}
 	m.finishResponse(nil, time.Time{})
 	if r, _ := m.lastAcceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
-		t.Errorf("the cache has %q", r.Value)
+		t.Errorf("cached value = the cache has %q, want the secret redacted", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {
 		t.Errorf("update after only the secret changed = %+v, want none", u)

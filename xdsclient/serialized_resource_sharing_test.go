@@ -53,7 +53,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 		res.storeSerializedMessage(value, last)
 		clear(receiveBuffer)
 		if len(res.Fields) != len(parts) || res.Value != nil || !res.equalsBytes(message) || res.Len() != len(message) {
-			t.Fatalf("push %d: %d fields of %d", push, len(res.Fields), len(parts))
+			t.Fatalf("push %d: stored %d fields, want %d that equal the message", push, len(res.Fields), len(parts))
 		}
 		if last != nil {
 			copied := 0
@@ -66,7 +66,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 			// After a swap, the fields that follow the first one are misaligned
 			// and are copied until the comparison finds a match again.
 			if copied > 80_000 && push%4 != 3 {
-				t.Errorf("push %d: %d bytes are copied", push, copied)
+				t.Errorf("push %d: copied %d bytes, want at most 80000", push, copied)
 			}
 		}
 		versions, want, last = append(versions, res), append(want, message), &cacheEntry{lastAcceptedResource: res}
@@ -87,7 +87,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
 		!versions[0].equalsBytes(want[0]) {
-		t.Error("a message is taken for another")
+		t.Error("equalsBytes() does not match exactly the stored message")
 	}
 }
 
@@ -101,7 +101,8 @@ func TestSmallOrInvalidResourcesAreStoredAsPlainCopy(t *testing.T) {
 		r.storeSerializedMessage(value, nil)
 		clear(value)
 		if r.Fields != nil || !bytes.Equal(r.Value, want) || !r.equalsBytes(want) || r.Len() != len(want) {
-			t.Errorf("of %d bytes, %d are kept, in %d fields", len(want), len(r.Value), len(r.Fields))
+			t.Errorf("stored %d bytes and %d fields, want a plain copy of %d bytes",
+				len(r.Value), len(r.Fields), len(want))
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 		"ResourceExhausted: request rate limit exceeded": 1, "Unknown: server is not ready": 1, "xds: connected": 1,
 	} {
 		if n := lines.Count(reason); n != want {
-			t.Errorf("%q was logged %d times", reason, n)
+			t.Errorf("%q was logged %d times, want %v", reason, n, want)
 		}
 	}
 }
@@ -244,7 +244,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
 	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) ||
 		!proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
-		t.Error("the bytes differ")
+		t.Error("the cached resource differs from the sent bytes")
 	}
 	if got := c.Stats(TypeCluster).Bytes; got != uint64(len(want)) {
 		t.Errorf("Stats().Bytes = %d bytes counted, want %v", got, len(want))
@@ -278,7 +278,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 				continue
 			}
 			if len(r.GetResourceNamesSubscribe())+len(r.GetResourceNamesUnsubscribe()) == 0 {
-				t.Errorf("a request without names: %v", r)
+				t.Errorf("request = a request without names: %v, want a subscription change", r)
 			}
 			for _, n := range r.GetResourceNamesSubscribe() {
 				known.Store(n, true)

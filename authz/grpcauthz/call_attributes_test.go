@@ -77,7 +77,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	}
 	for i, want := range []string{"ops", "dev", ""} {
 		if got, ok := r.Headers.Header("x-team", i); got != want || ok != (want != "") {
-			t.Errorf("line %d of x-team: %q %t", i, got, ok)
+			t.Errorf(`Header("x-team", %d) = %q %t, want %q`, i, got, ok, want)
 		}
 	}
 	if got, ok := r.Headers.Header("x-bin", 0); !ok || got != base64.RawStdEncoding.EncodeToString([]byte("\x00\xff")) {
@@ -102,7 +102,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	}
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||
 		r.Destination.Port() != 8443 {
-		t.Errorf("the port that was connected to: %+v %v", r, err)
+		t.Errorf("Request() = the port that was connected to: %+v %v, want the local port 8443 as the destination",
+			r, err)
 	}
 }
 

@@ -330,7 +330,8 @@ func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 	}
 	request, err := o.Request(r)
 	if err != nil || loadPolicies(t, `DENY: {from: [{source: {remoteIpBlocks: [10.0.0.9]}}]}`).Decide(request).Allowed {
-		t.Errorf("a DENY of the proxy's address is passed: %+v %v", request, err)
+		t.Errorf("Request() = a DENY of the proxy's address is passed: %+v %v, want a request that a DENY on the "+
+			"proxy's address matches", request, err)
 	}
 	o.Claims = func(*http.Request) (map[string]any, error) { return nil, errors.New("expired") }
 	if _, err := o.Request(r); err == nil || err.Error() != "expired" {

@@ -171,7 +171,7 @@ func FuzzPath(f *testing.F) {
 			for _, p := range read {
 				p = path.Clean("/" + p)
 				if p == "/admin" || strings.HasPrefix(p, "/admin/") || p == "/x:y@z" || p == "/café" || p == "/a b" {
-					t.Errorf("%q reaches a handler as %q", target, p)
+					t.Errorf("target %q reached the handler as %q, want it denied", target, p)
 				}
 			}
 		}), chain).ServeHTTP(httptest.NewRecorder(), r)
@@ -255,7 +255,8 @@ func TestRequestPassedToNextHandler(t *testing.T) {
 		r.URL, r.Header, got = &c.url, c.sent, nil
 		guarded.ServeHTTP(httptest.NewRecorder(), r)
 		if got == nil || (got == r) != c.same || got.URL.String() != "/a" || !reflect.DeepEqual(got.Header, c.header) {
-			t.Errorf("%s: the same request: %t; %+v", c.name, got == r, got)
+			t.Errorf("%s: the handler got %+v (same request: %t), want /a with %v and same = %v",
+				c.name, got, got == r, c.header, c.same)
 		}
 	}
 }

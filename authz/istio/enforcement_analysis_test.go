@@ -108,7 +108,7 @@ func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
 		matches := func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }
 		if !slices.ContainsFunc(seen, matches) {
-			t.Errorf("no fixture falls into trap %s: %s", kind.id, kind.text)
+			t.Errorf("no fixture covers the pitfall no fixture falls into trap %s: %s", kind.id, kind.text)
 		}
 	}
 }

@@ -93,7 +93,8 @@ func TestHostCaseSensitivityByVersion(t *testing.T) {
 		r := &authz.Request{HTTP: true, Authority: c.host}
 		if enforced, shadow := stage.Enforced.Decide(r).Allowed,
 			stage.Shadow.Decide(r).Allowed; enforced != c.allowed || shadow != c.allowed {
-			t.Errorf("%v, %s: allowed %v, by the dry run %v", c.version, c.host, enforced, shadow)
+			t.Errorf("%v, %s: allowed = %v and in the dry run %v, want %v for both",
+				c.version, c.host, enforced, shadow, c.allowed)
 		}
 	}
 }

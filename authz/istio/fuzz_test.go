@@ -60,7 +60,7 @@ func FuzzCompile(f *testing.F) {
 		}
 		m.WhoEnforces(&p)
 		if !proto.Equal(before, p.Spec) {
-			t.Error("the policy was changed")
+			t.Error("Compile() modified the policy, want it unchanged")
 		}
 	})
 }

@@ -43,7 +43,8 @@ func analyzeWherePolicyIsEnforced(t *testing.T, m *Mesh, p Policy) Enforcement {
 	query := m.Enforcements()
 	first := query(&p)
 	if again := query(&p); !reflect.DeepEqual(first, again) {
-		t.Errorf("at first:\n%sthen:\n%s", formatEnforcement(first), formatEnforcement(again))
+		t.Errorf("the second analysis returned:\n%swant the same as the first:\n%s",
+			formatEnforcement(again), formatEnforcement(first))
 	}
 	return first
 }

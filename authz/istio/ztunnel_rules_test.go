@@ -66,7 +66,8 @@ func TestMayMatchGateway(t *testing.T) {
 		}
 		if allow, deny := ruleMayMatchTrafficFromGateway(rule, "shop", waypoint, true),
 			ruleMayMatchTrafficFromGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
-			t.Errorf("%s: in an ALLOW %t, in a DENY %t", c.rule, allow, deny)
+			t.Errorf("%s: may match in an ALLOW = %t and in a DENY = %t, want %v and %v",
+				c.rule, allow, deny, c.allow, c.deny)
 		}
 	}
 }

@@ -117,7 +117,8 @@ func FuzzNormalizeTwice(f *testing.F) {
 				continue
 			}
 			if again, _, ok := Normalize(got, mode); !ok || again != got {
-				t.Errorf("%+v: %q became %q, and then %q (ok = %v)", mode, in, got, again, ok)
+				t.Errorf("%+v: %q normalizes to %q and then to %q (ok = %v), want no second change",
+					mode, in, got, again, ok)
 			}
 		}
 	})

@@ -122,7 +122,7 @@ func TestLoadFilesAndDirectories(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := policyfile.Load("/dev/zero"); err == nil {
-		t.Error("a device was read")
+		t.Error(`Load("/dev/zero") succeeded, want an error`)
 	}
 	if _, err := policyfile.Load(); err == nil {
 		t.Error("Load() without paths succeeded, want an error")
@@ -166,7 +166,7 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 		t.Helper()
 		for _, p := range []string{"/one", "/two", "/three"} {
 			if got := w.Current().Decide(newGetRequest(p)).Allowed; got != (p == path) {
-				t.Errorf("%s allowed: %v, while %s holds", p, got, path)
+				t.Errorf("%s allowed = %v, want only %s allowed", p, got, path)
 			}
 		}
 	}

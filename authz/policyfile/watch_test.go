@@ -50,7 +50,7 @@ func TestWatchSkipsPartiallyWrittenFile(t *testing.T) {
 				t.Fatalf("%s: %d reloads with error %v, want %d", step.name, len(reloads), w.Err(), step.wantReloads)
 			}
 			if w.Current().Decide(newGetRequest("/admin")).Allowed {
-				t.Fatalf("%s: /admin is allowed", step.name)
+				t.Fatalf("%s: /admin is allowed, want it denied", step.name)
 			}
 			if got, want := w.Current().Decide(newGetRequest("/new")).Allowed, step.wantReloads > 0; got != want {
 				t.Fatalf("%s: /new allowed = %v, want %v", step.name, got, want)

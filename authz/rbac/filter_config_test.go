@@ -80,7 +80,7 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 		t.Errorf("Shadow.Decide() = %+v, want denied by rule 1 of a/b with provider opa", d)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Path: "/checked/x"}); !d.Allowed {
-		t.Error("shadow rules were enforced")
+		t.Error("Decide() denied by shadow rules, want allowed")
 	}
 }
 
@@ -107,7 +107,7 @@ func TestFromHTTPPerRoute(t *testing.T) {
 		t.Errorf("FromHTTPPerRoute() = %+v, want DENY rules, prefix own_ and the filter's shadow keys", own)
 	}
 	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
-		t.Errorf("the filter's prefix is not kept: %+v", off)
+		t.Errorf("FromHTTPPerRoute() = the filter's prefix is not kept: %+v, want the filter's prefix and keys", off)
 	}
 	newer := &httpv3.RBACPerRoute{}
 	newer.ProtoReflect().SetUnknown(unknownFieldBytes)

@@ -49,7 +49,7 @@ func FuzzCompile(f *testing.F) {
 		}
 		filter, err := compileRBACMessage(m)
 		if (filter == nil) != (err != nil) {
-			t.Fatalf("filter %v with error %v", filter, err)
+			t.Fatalf("compileRBACMessage() = %v, %v, want either a filter or an error", filter, err)
 		}
 		if err != nil {
 			return

@@ -70,7 +70,8 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 		},
 	} {
 		if isValidProtoWithoutReflection(invalid) {
-			t.Errorf("%s: not valid, but isValidProtoWithoutReflection", name)
+			t.Errorf("%s: not valid, but isValidProtoWithoutReflection: isValidProtoWithoutReflection() = true, want "+
+				"false", name)
 		}
 	}
 	n := 0

@@ -64,7 +64,7 @@ func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names [
 			t.Fatal(err)
 		}
 		if _, ok := files[h.Name]; ok {
-			t.Errorf("%s is there twice", h.Name)
+			t.Errorf("the archive has two entries for %s is there twice", h.Name)
 		}
 		if h.Typeflag == tar.TypeLink {
 			if _, ok := files[h.Linkname]; !ok {
@@ -84,7 +84,8 @@ func resolveBlob(t *testing.T, files map[string]tarFile, d ociDescriptor, mediaT
 		t.Fatalf("blob there is no blob %s is missing from the image", d.Digest)
 	}
 	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+sha256Hex(f.data) {
-		t.Fatalf("the blob of %+v has %d bytes of digest %s", d, len(f.data), sha256Hex(f.data))
+		t.Fatalf("the blob of %+v has %d bytes with digest %s, want them to match the descriptor",
+			d, len(f.data), sha256Hex(f.data))
 	}
 	return f.data
 }
@@ -252,11 +253,13 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 		h := f.header
 		if h.Typeflag != want.kind || h.Mode != want.mode || h.Uid != want.uid || h.Gid != want.gid ||
 			string(f.data) != want.data {
-			t.Errorf("%s: type %c, mode %o, owner %d:%d, %d bytes", name, h.Typeflag, h.Mode, h.Uid, h.Gid, len(f.data))
+			t.Errorf("%s: type %c, mode %o, owner %d:%d, %d bytes, want %+v",
+				name, h.Typeflag, h.Mode, h.Uid, h.Gid, len(f.data), want)
 		}
 	}
 	if files["usr/local/bin/waypoint"].header.Linkname != "usr/local/bin/pilot-agent" {
-		t.Error("waypoint is a link to", files["usr/local/bin/waypoint"].header.Linkname)
+		t.Errorf("waypoint links to %v, want usr/local/bin/pilot-agent",
+			files["usr/local/bin/waypoint"].header.Linkname)
 	}
 	if !strings.Contains(string(files["etc/passwd"].data), "istio-proxy:x:1337:1337:") ||
 		!strings.Contains(string(files["etc/group"].data), "istio-proxy:x:1337:") {
@@ -311,7 +314,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		t.Errorf("runImageCommand() = error %v, want an error about SOURCE_DATE_EPOCH", err)
 	}
 	if _, err := os.Stat(out); err == nil {
-		t.Error("a refused image was written")
+		t.Error("the image was written despite invalid flags, want no file")
 	}
 	if err := runImageCommand([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""},
 		""); err != nil {
@@ -321,7 +324,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	at := decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0]
 	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" ||
 		*at.Platform != (platform{"amd64", "linux"}) {
-		t.Errorf("containerd's name is %s, platform %v", name, at.Platform)
+		t.Errorf("containerd name = %s with platform %v, want registry.example:5000/b:1 on linux/amd64",
+			name, at.Platform)
 	}
 }
 

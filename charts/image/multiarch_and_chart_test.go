@@ -33,7 +33,7 @@ func TestMultiArchIndex(t *testing.T) {
 		at := images.Manifests[i]
 		if *at.Platform != (platform{want.arch, "linux"}) ||
 			!slices.Equal(docker[i].RepoTags, []string{"a/b:1", "a/b:1-" + want.arch}) {
-			t.Errorf("image %+v, for docker %v", at, docker[i].RepoTags)
+			t.Errorf("image = %+v with Docker tags %v, want linux/%v and both tags", at, docker[i].RepoTags, want.arch)
 		}
 		m := decodeJSON[ociManifest](t, resolveBlob(t, files, at, manifestMediaType))
 		c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configMediaType))
@@ -63,7 +63,7 @@ func TestChartArtifact(t *testing.T) {
 	m := decodeJSON[ociManifest](t,
 		resolveBlob(t, files, decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0], manifestMediaType))
 	if got := resolveBlob(t, files, m.Layers[0], chartLayerMediaType); !bytes.Equal(got, readFile(t, packed)) {
-		t.Error("the layer is not the packed chart")
+		t.Error("the layer differs from the packed chart, want identical bytes")
 	}
 	if got := string(resolveBlob(t, files, m.Config, chartConfigMediaType)); !strings.Contains(got,
 		`"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
@@ -80,6 +80,6 @@ func TestChartArtifact(t *testing.T) {
 	content, _ := readTarArchive(t, raw)
 	if !strings.Contains(string(content["waypoint/Chart.yaml"].data), "\nversion: 9.8.7\nappVersion: 9.8.7\n") ||
 		len(content["waypoint/templates/deployment.yaml"].data) == 0 {
-		t.Error("the package is not the chart of that version")
+		t.Error("the package lacks version 9.8.7 or the Deployment template")
 	}
 }

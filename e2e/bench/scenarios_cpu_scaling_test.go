@@ -10,7 +10,7 @@ func TestChooseScalingCPUs(t *testing.T) {
 	last := runtime.NumCPU() - 1
 	if last == 0 {
 		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseCPUsForScalingTest(); ok {
-			t.Error("got two CPUs on a machine that has one")
+			t.Error("chooseCPUsForScalingTest() succeeded with one CPU, want false")
 		}
 		return
 	}

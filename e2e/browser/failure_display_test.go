@@ -85,17 +85,17 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		if top := evaluateScript[float64](ctx, t,
 			`document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 &&
 			top > float64(c.height) {
-			t.Errorf("services begin at %v", top)
+			t.Errorf("the Services table starts at y = services begin at %v, want it on the first screen", top)
 		}
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
-			t.Errorf("%d pixels wide, and %d too many", c.width, over)
+			t.Errorf("at a width of %d px the page overflows by %d px, want 0", c.width, over)
 		}
 		saveScreenshot(ctx, t, fmt.Sprintf("closed-%d-%s.png", c.width, c.scheme))
 		runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")),
 			chromedp.Click(chromedp.CSS("#services button")))
 		waitForText(ctx, t, "#problems .names", "team3-api-39.default")
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
-			t.Errorf("%d pixels wide and opened, and %d too many", c.width, over)
+			t.Errorf("at a width of %d px the expanded page overflows by %d px, want 0", c.width, over)
 		}
 		saveScreenshot(ctx, t, fmt.Sprintf("open-%d-%s.png", c.width, c.scheme))
 	}
@@ -145,12 +145,12 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 	}
 	for began := time.Now(); readElementText(ctx, t, "#services") == before; time.Sleep(100 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
-			t.Fatal("the figures do not change")
+			t.Fatal("timed out waiting for the page to refresh")
 		}
 	}
 	if now := evaluateScript[string](ctx, t,
 		`getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
-		t.Errorf("selected, and in focus: %q", now)
+		t.Errorf("selection and focus = selected, and in focus: %q, want %q for both", now, name)
 	}
 }
 

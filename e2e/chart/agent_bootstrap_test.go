@@ -48,7 +48,7 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 				value, ok = resources[from.ResourceFieldRef.Resource]
 			}
 			if !ok {
-				t.Fatalf("env %s: where from? %+v", e.Name, from)
+				t.Fatalf("variable %s has the unsupported source %+v", e.Name, from)
 			}
 		}
 		env[e.Name] = value
@@ -130,7 +130,7 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 				}
 				for _, r := range b.UnsupportedSettings {
 					if r.ShouldLogAsWarning {
-						t.Errorf("our agent warns: %+v", r)
+						t.Errorf("unexpected bootstrap warning: our agent warns: %+v", r)
 					}
 				}
 				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" +
@@ -212,7 +212,7 @@ waypoints:
 		}
 	}
 	if g := objects.Gateways["shop/waypoint"]; g.Labels["istio.io/rev"] != "canary" {
-		t.Errorf("the Gateway is for revision %q", g.Labels["istio.io/rev"])
+		t.Errorf(`Gateway revision = the Gateway is for revision %q, want "canary"`, g.Labels["istio.io/rev"])
 	}
 }
 

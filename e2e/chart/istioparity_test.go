@@ -24,7 +24,7 @@ func istioSourceDir(t *testing.T) string {
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "istio.io/istio").Output()
 	var module struct{ Dir, Error string }
 	if err := errors.Join(err, json.Unmarshal(out, &module)); err != nil || module.Dir == "" {
-		t.Fatalf("no source of istio.io/istio: %v %s", err, module.Error)
+		t.Fatalf("locating the source of istio.io/istio failed: no source of istio.io/istio: %v %s", err, module.Error)
 	}
 	return module.Dir
 }
@@ -55,7 +55,8 @@ func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 		{"appProtocol: all", "appProtocol: hbone"}, // Istio's test listener uses protocol ALL
 	} {
 		if !strings.Contains(text, r[0]) {
-			t.Fatalf("Istio's rendered template no longer has %q: look at what changed", r[0])
+			t.Fatalf("Istio's rendered template lacks Istio's rendered template no longer has %q: look at what "+
+				"changed; review the change in Istio", r[0])
 		}
 		text = strings.ReplaceAll(text, r[0], r[1])
 	}
@@ -103,7 +104,8 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	removeEnv(gotC, "PROXY_CONFIG")
 	if v := removeEnv(gotC,
 		"ISTIO_META_ENABLE_HBONE"); v != istioAmbientProxyMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
-		t.Errorf("ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile", v)
+		t.Errorf("ISTIO_META_ENABLE_HBONE = ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile, want "+
+			"the value in Istio's ambient profile", v)
 	}
 	// Istio's test sets no resources, so compare with the defaults in Istio's
 	// chart.
@@ -141,10 +143,10 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 		"gateway.networking.k8s.io/gateway-name",
 	} {
 		if w, g := stock.Deployments[key].Labels[label], rendered.Deployments[key].Labels[label]; w != g {
-			t.Errorf("Deployment label %s: Istio %q, ours %q", label, w, g)
+			t.Errorf("Deployment label %s = %q, want Istio's %q", label, g, w)
 		}
 		if w, g := stock.Services[key].Labels[label], rendered.Services[key].Labels[label]; w != g {
-			t.Errorf("Service label %s: Istio %q, ours %q", label, w, g)
+			t.Errorf("Service label %s = %q, want Istio's %q", label, g, w)
 		}
 	}
 }

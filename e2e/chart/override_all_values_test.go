@@ -31,7 +31,7 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range unchangedValuePaths("", defaults, overrides) {
-		t.Error("not changed in testdata/every.yaml:", path)
+		t.Errorf("testdata/every.yaml does not override %v", path)
 	}
 	_, objects := mustRender(t, string(values))
 	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 ||

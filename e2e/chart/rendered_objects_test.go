@@ -102,7 +102,7 @@ func checkObjectsConsistent(t *testing.T, o ChartObjects) {
 		if h, ok := o.Autoscalers[key]; ok {
 			if h.Spec.ScaleTargetRef.Kind != d.Kind || h.Spec.ScaleTargetRef.Name != d.Name ||
 				h.Spec.ScaleTargetRef.APIVersion != d.APIVersion {
-				t.Errorf("%s: the HPA scales %+v", key, h.Spec.ScaleTargetRef)
+				t.Errorf("%s: HPA target = %+v, want the Deployment", key, h.Spec.ScaleTargetRef)
 			}
 			if d.Spec.Replicas != nil {
 				t.Errorf("%s: replicas are set although an HPA sets them: every upgrade would undo its work", key)
@@ -118,7 +118,8 @@ func checkObjectsConsistent(t *testing.T, o ChartObjects) {
 		if b, ok := o.DisruptionBudgets[key]; ok {
 			selects("the PDB", b.Spec.Selector)
 			if (b.Spec.MinAvailable == nil) == (b.Spec.MaxUnavailable == nil) {
-				t.Errorf("%s: the PDB has %v and %v", key, b.Spec.MinAvailable, b.Spec.MaxUnavailable)
+				t.Errorf("%s: minAvailable = %v and maxUnavailable = %v, want exactly one set",
+					key, b.Spec.MinAvailable, b.Spec.MaxUnavailable)
 			}
 		}
 		checkUniqueNames(t, key, d.Spec.Template.Spec)
@@ -134,7 +135,7 @@ func checkUniqueNames(t *testing.T, key string, pod corev1.PodSpec) {
 	seen := map[string]bool{}
 	once := func(kind, name string) {
 		if seen[kind+name] {
-			t.Errorf("%s: %s %s is there twice", key, kind, name)
+			t.Errorf("%s: duplicate %s %s", key, kind, name)
 		}
 		seen[kind+name] = true
 	}
@@ -180,7 +181,8 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 		t.Errorf("Gateway %s: listeners %v, want only mesh with HBONE on 15008", g.Name, l)
 	}
 	if s.Spec.Selector["gateway.networking.k8s.io/gateway-name"] != g.Name {
-		t.Errorf("%s: istiod looks for pods by the Gateway's name, the Service by %v", g.Name, s.Spec.Selector)
+		t.Errorf("%s: Service selector = %v, want the Gateway's name, by which istiod finds the pods",
+			g.Name, s.Spec.Selector)
 	}
 }
 
@@ -194,7 +196,7 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 `)
 	m, n := o.PodMonitors["shop/a"], o.NetworkPolicies["shop/a"]
 	if m == nil || n == nil || len(o.PodMonitors)+len(o.NetworkPolicies) != 2 {
-		t.Fatalf("monitors %v, network policies %v", o.PodMonitors, o.NetworkPolicies)
+		t.Fatalf("PodMonitors = %v, NetworkPolicies = %v, want one of each", o.PodMonitors, o.NetworkPolicies)
 	}
 	pod := o.Deployments["shop/a"].Spec.Template
 	for _, selector := range []*metav1.LabelSelector{&m.Spec.Selector, &n.Spec.PodSelector} {
@@ -214,7 +216,7 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 		t.Errorf("the pod has no port %s", e[0].Port)
 	}
 	if o.ConfigMaps["shop/mine"] == nil {
-		t.Error("the further object is not there")
+		t.Error("the extra ConfigMap shop/mine is missing")
 	}
 }
 
@@ -234,10 +236,10 @@ waypoints:
 	}
 	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil ||
 		o.DisruptionBudgets["other/b"] != nil {
-		t.Error("hpa and pdb: a has both, b none")
+		t.Errorf("want an HPA and a PDB for a and neither for b; got %v and %v", o.Autoscalers, o.DisruptionBudgets)
 	}
 	if *b.Spec.Replicas != 0 {
-		t.Errorf("b has %d replicas", *b.Spec.Replicas)
+		t.Errorf("b has b has %d replicas replicas, want 0", *b.Spec.Replicas)
 	}
 	argsOf := func(d *appsv1.Deployment) string { return strings.Join(d.Spec.Template.Spec.Containers[0].Args, "|") }
 	if !strings.Contains(argsOf(a), "--proxyComponentLogLevel|x|") || !strings.HasSuffix(argsOf(a), "|--log_as_json") {
@@ -247,14 +249,14 @@ waypoints:
 		t.Errorf("arguments of b = %v, want no component log level and no --log_as_json", argsOf(b))
 	}
 	if len(b.Spec.Template.Spec.Tolerations) != 0 || len(a.Spec.Template.Spec.Tolerations) != 1 {
-		t.Error("lists are replaced")
+		t.Error("tolerations were merged, want b's empty list to replace the default")
 	}
 	if l := b.Spec.Template.Labels; l["a"] != "b" || l["c"] != "d" {
-		t.Error("objects are merged:", l)
+		t.Errorf("labels of b = %v, want the default and its own merged", l)
 	}
 	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil ||
 		c.Spec.Template.Spec.ServiceAccountName != "b" {
-		t.Error("c runs as b, which b creates:", o.ServiceAccounts)
+		t.Errorf("ServiceAccounts = %v, want only b's, and c to run as b", o.ServiceAccounts)
 	}
 	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" ||
 		r.Limits.Cpu().String() != "2" {
@@ -283,7 +285,7 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
 		!json.Valid([]byte(c.Data["waypoint.json"])) {
-		t.Errorf("the content is not the file's (%v)", err)
+		t.Errorf("the ConfigMap differs from dashboards/waypoint.json (error: the content is not the file's (%v))", err)
 	}
 }
 
@@ -306,7 +308,7 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	var file struct{ Groups []any }
 	if err := yaml.Unmarshal(raw, &file); err != nil || len(file.Groups) == 0 ||
 		!reflect.DeepEqual(r.Spec.Groups, file.Groups) {
-		t.Errorf("the groups are not those of the file (%v)", err)
+		t.Errorf("the rule groups differ from the alerts file (error: the groups are not those of the file (%v))", err)
 	}
 }
 

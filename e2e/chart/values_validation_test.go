@@ -173,7 +173,7 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 		all := strings.Join(r.Manifests, "\n---\n")
 		changed := strings.Replace(all, change[0], change[1], 1)
 		if changed == all {
-			t.Fatalf("%q is not there", change[0])
+			t.Fatalf("the manifests do not contain %q is not there", change[0])
 		}
 		if _, err := Decode(strings.Split(changed, "\n---\n")); err == nil {
 			t.Errorf("Decode() with %q is accepted succeeded, want an error", change[1])

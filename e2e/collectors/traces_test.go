@@ -222,8 +222,8 @@ func checkTrace(
 		t.Errorf("%s: span status = %v, want an error = %v", path, waypoint.Status().Code(), status >= 500)
 	}
 	if waypoint.StartTimestamp() < outside.StartTimestamp() || waypoint.EndTimestamp() <= waypoint.StartTimestamp() {
-		t.Errorf("from %v to %v, but the client began at %v", waypoint.StartTimestamp(), waypoint.EndTimestamp(),
-			outside.StartTimestamp())
+		t.Errorf("the waypoint's span lasts from %v to %v, want an interval after the client's start at %v",
+			waypoint.StartTimestamp(), waypoint.EndTimestamp(), outside.StartTimestamp())
 	}
 }
 
@@ -238,7 +238,7 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 			found = found || strings.Contains(n.Text, want)
 		}
 		if !found {
-			t.Errorf("%s is not among the notes %v", want, m.Waypoint.UnsupportedConfigReport().Notes)
+			t.Errorf("warnings = %v, want one about %s", m.Waypoint.UnsupportedConfigReport().Notes, want)
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {

@@ -101,7 +101,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 	header, silent := sendRequest("silent", w3c...)
 	if got := header.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" ||
 		header.Get("Saw-X-B3-Traceid") != "" {
-		t.Errorf("without tracing the backend gets %q, %q", got, header)
+		t.Errorf("without tracing, the backend received traceparent %q and headers %q, want the caller's context "+
+			"unchanged", got, header)
 	}
 	_, never := sendRequest("never", b3...)
 	for _, s := range []struct {
@@ -115,7 +116,7 @@ func TestTelemetryTracingSettings(t *testing.T) {
 				s.name, span.Name(), span.ParentSpanID(), caller)
 		}
 		if got := span.attribute("own"); (got == "tag") != (s.name == "default") {
-			t.Errorf("%s: the tag of one service is %q", s.name, got)
+			t.Errorf(`%s: tag "own" = %q, want it only on the default Service`, s.name, got)
 		}
 	}
 	_, id := sendRequest("tags", append(w3c, "X-User", "alice", "X-Role", "guest")...)

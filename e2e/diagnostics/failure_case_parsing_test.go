@@ -76,7 +76,7 @@ func readFailureTable(t *testing.T, path string) (f failureTable) {
 				f.cases = append(f.cases, parseFailureCase(t, block))
 			}
 		default:
-			t.Fatalf("%s: no section is called %q", path, name)
+			t.Fatalf("%s: unknown section %q", path, name)
 		}
 	}
 	return f

@@ -117,7 +117,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 					ours.Allowed, c.ours)
 			}
 			if exception, ok := explainDifference(s, view, ours, envoy); !ok || exception != c.exception {
-				t.Errorf("explained is %v, by %v", ok, exception)
+				t.Errorf("explainDifference() = %v, %v, want %v, true", exception, ok, c.exception)
 			}
 		})
 	}
@@ -149,7 +149,7 @@ func envoyOutcome(
 	var outcome pair.RBACFilterChainResult
 	err := e.RunQueries(ctx, c, []reference.Query{{Request: r}}, func(_ reference.Query, reply *reference.Reply) {
 		if reason := reply.MalformedReason(); reason != "" {
-			t.Errorf("envoy refuses the request: %s", reason)
+			t.Errorf("Envoy rejected the request: envoy refuses the request: %s", reason)
 		}
 		var err error
 		if outcome, err = reply.Outcome(); err != nil {

@@ -85,7 +85,8 @@ func TestBenchmarkXDSResourcesEqualIstiodOutput(t *testing.T) {
 		ranges[r.GetRanges()[0].GetAddressPrefix()] = toStableJSON(t, r)
 	}
 	if len(got.GetFilterChains()) != n || len(ipRanges(t, got)) != n {
-		t.Fatalf("%d chains and %d ranges", len(got.GetFilterChains()), len(ipRanges(t, got)))
+		t.Fatalf("the listener has %d chains and %d ranges, want %v of each",
+			len(got.GetFilterChains()), len(ipRanges(t, got)), n)
 	}
 	for i := range n {
 		c, r := got.GetFilterChains()[i], ipRanges(t, got)[i]
@@ -112,7 +113,7 @@ func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
 	r, ok := m.Waypoint.XDSClient().Get(typeURL, name)
 	if !ok {
-		m.T.Fatalf("istiod has sent no %s %s", typeURL, name)
+		m.T.Fatalf("istiod did not send istiod has sent no %s %s", typeURL, name)
 	}
 	return r.Any()
 }
@@ -169,10 +170,10 @@ func checkSameLines(t *testing.T, name, got, want string) {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range a {
 		if i >= len(b) || a[i] != b[i] {
-			t.Errorf("%s: line %d is %q, istiod has %q", name, i+1, a[i],
-				strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
+			t.Errorf("%s: line %d = %q, want istiod's %q",
+				name, i+1, a[i], strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
 			return
 		}
 	}
-	t.Errorf("%s: istiod has more", name)
+	t.Errorf("%s: istiod has more: got fewer lines than istiod sends", name)
 }

@@ -142,7 +142,8 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				if status, err := load[i].get("/always"); status != 200 {
-					t.Errorf("a request that every configuration allows got %d, %v", status, err)
+					t.Errorf("GET /always = a request that every configuration allows got %d, %v, want 200 under "+
+						"every configuration", status, err)
 				}
 				requests.Add(1)
 				time.Sleep(time.Millisecond) // leave CPU time for other tests
@@ -172,10 +173,10 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		}
 		for i, c := range clients {
 			if status, err := c.get(now); status != 200 {
-				t.Errorf("change %d: client %d: %s got %d, %v", change, i, now, status, err)
+				t.Errorf("change %d: client %d: GET %s = %d, %v, want 200", change, i, now, status, err)
 			}
 			if status, err := c.get(before); status != 403 {
-				t.Errorf("change %d: client %d: %s got %d, %v", change, i, before, status, err)
+				t.Errorf("change %d: client %d: GET %s = %d, %v, want 403", change, i, before, status, err)
 			}
 		}
 	}
@@ -183,7 +184,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	wg.Wait()
 	for i, c := range append(clients, load...) {
 		if n := c.tunnelCount.Load(); n != 1 {
-			t.Errorf("client %d opened %d tunnels: the point is one that was kept", i, n)
+			t.Errorf("client %d opened %d tunnels, want one that stays open", i, n)
 		}
 	}
 	if n := requests.Load(); n < 500 {

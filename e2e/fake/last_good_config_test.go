@@ -111,6 +111,6 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 	stop()
 	wg.Wait()
 	if failed.Load() > 0 {
-		t.Errorf("%d of %d requests failed", failed.Load(), requests.Load())
+		t.Errorf("%d of %d requests failed, want none", failed.Load(), requests.Load())
 	}
 }

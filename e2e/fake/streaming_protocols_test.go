@@ -110,7 +110,8 @@ func checkGRPCDeadlineOnSlowServer(ctx context.Context, t *testing.T, c testgrpc
 	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") &&
 		time.Now().After(deadline)
 	if status.Code(err) != codes.DeadlineExceeded && !late {
-		t.Errorf("a server that sleeps beyond the deadline: %v", err)
+		t.Errorf("call to a server that sleeps past the deadline = a server that sleeps beyond the deadline: %v, "+
+			"want DeadlineExceeded", err)
 	}
 }
 
@@ -231,11 +232,11 @@ spec:
 			seen[resp.Header.Get("X-Pod")] = true
 		}
 		if len(pods) != 1 {
-			t.Errorf("user %d was sent to %v", user, pods)
+			t.Errorf("user %d reached the pods %v, want one", user, pods)
 		}
 	}
 	if len(seen) != 2 {
-		t.Errorf("only %v were used", seen)
+		t.Errorf("pods used = only %v were used, want both", seen)
 	}
 }
 

@@ -115,7 +115,7 @@ func TestDefaultAccessLogFields(t *testing.T) {
 		_, err = conn.Read(make([]byte, 1))
 	}
 	if err == nil {
-		t.Error("the session was not refused")
+		t.Error("the session was allowed, want it denied")
 	}
 	l := waitForLogLine(t, func(l map[string]any) bool {
 		a, _ := l["downstream_local_address"].(string)
@@ -125,7 +125,7 @@ func TestDefaultAccessLogFields(t *testing.T) {
 		return a == "10.96.0.11:90" && strings.HasPrefix(r, "10.244.1.2:") && l["connection_termination_details"] != nil
 	})
 	if got := fmt.Sprint(l["connection_termination_details"]); got != "rbac_access_denied_matched_policy[none]" {
-		t.Errorf("TCP: connection_termination_details is %q in %v", got, l)
+		t.Errorf("TCP connection_termination_details = %q, want a denial by policy none, in %v", got, l)
 	}
 }
 
@@ -303,7 +303,7 @@ spec:
 		t.Errorf("found the disabled metric a metric that is switched off: %v, want no series", s)
 	}
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
-		t.Error("the other service has lost its metric")
+		t.Error("istio_request_bytes_count of echo-v2 is missing, want it kept")
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)

@@ -42,7 +42,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 				"shop}\nspec:\n  %s\n", p.Name, strings.ReplaceAll(spec, "\n", "\n  "))
 	}
 	if len(policies) < n/2 {
-		t.Fatalf("%d of %d policies are valid", len(policies), n)
+		t.Fatalf("%d of %d policies are valid, want at least half", len(policies), n)
 	}
 	m := &manifestSet{}
 	if _, err := m.parse(text.String()); err != nil {
@@ -84,7 +84,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 				matched++
 			}
 			if got := chain.Decide(r).Allowed == (a.GetAction() == security.Action_ALLOW); got != want {
-				t.Errorf("%v: a ztunnel matches %v, package istio %v\n%v\nsent: %v", &q, want, got, p.Spec, a)
+				t.Errorf("%v: match in package istio = %v, want ztunnel's %v\n%v\nsent: %v", &q, got, want, p.Spec, a)
 			}
 		}
 	}

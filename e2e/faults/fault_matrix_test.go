@@ -96,11 +96,12 @@ func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 		wg.Wait()
 		t.Logf("neighbours made %d requests; the slowest took %s", requests, slowest.Round(time.Millisecond))
 		if len(failures) > 0 || requests == 0 {
-			t.Errorf("of %d requests of neighbours, %d failed: %q", requests, len(failures),
-				failures[:min(len(failures), 5)])
+			t.Errorf("%d of %d requests to other Services failed, want none of at least one: %q",
+				len(failures), requests, failures[:min(len(failures), 5)])
 		}
 		if busy := machineLoadMonitor.maxDelaySince(first); slowest > immediateResponseThreshold+busy {
-			t.Errorf("a neighbour waited for %s on a machine that held others up for %s", slowest, busy)
+			t.Errorf("a request to another Service took %s, want at most %v plus the machine's delay of %s",
+				slowest, immediateResponseThreshold, busy)
 		}
 	}
 }

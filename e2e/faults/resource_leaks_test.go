@@ -136,6 +136,7 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 			now.fileDescriptors, baseline.fileDescriptors)
 	}
 	if now.memoryBytes > baseline.memoryBytes+maxMemoryGrowthBytes {
-		t.Errorf("%d KiB are in use, %d were before", now.memoryBytes>>10, baseline.memoryBytes>>10)
+		t.Errorf("memory in use = %d KiB, want close to the initial %d KiB",
+			now.memoryBytes>>10, baseline.memoryBytes>>10)
 	}
 }

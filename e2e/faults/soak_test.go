@@ -85,7 +85,7 @@ func TestSoak(t *testing.T) {
 		{"bytes in use", 2 * maxMemoryGrowthBytes, func(h resourceUsage) float64 { return float64(h.memoryBytes) }},
 	} {
 		if n := estimateResourceGrowth(samples, metric.metricOf); n > metric.maxGrowth {
-			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
+			t.Errorf("%s grew by %.0f, want at most %.0f", metric.name, n, metric.maxGrowth)
 		}
 	}
 }
@@ -121,12 +121,12 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 					requests++
 					mu.Unlock()
 					if o.statusCodeOrFailure != "200" && o.statusCodeOrFailure != resultComplete && service != "pod" && service != "bare" {
-						t.Errorf("a client of %s gets %s after %s", service, o.statusCodeOrFailure, o.elapsed)
+						t.Errorf("request to %s = %s after %s, want 200", service, o.statusCodeOrFailure, o.elapsed)
 					}
 				}
 				if tunnel, err := c.Connect(context.Background(), serviceVIP("session")); err == nil {
 					if o := sendAndAwaitEcho(tunnel, "hello"); o.statusCodeOrFailure != resultEchoed {
-						t.Errorf("a session gets %s", o.statusCodeOrFailure)
+						t.Errorf("echo on a session = a session gets %s, want success", o.statusCodeOrFailure)
 					}
 					_ = tunnel.Close() // the echo has been checked
 				}

@@ -175,7 +175,7 @@ func TestSamplePoliciesUseEveryWildcardKind(t *testing.T) {
 					}
 				}
 				if !slices.Contains(conditionKeys, key) {
-					t.Errorf("%s: %q is none of the keys of this test", e, key)
+					t.Errorf("%s: condition key %q is not in conditionKeys", e, key)
 				}
 				values(key, when.GetValues())
 				values("not_"+key, when.GetNotValues())

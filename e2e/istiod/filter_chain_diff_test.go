@@ -56,6 +56,6 @@ func TestDiffFilterChains(t *testing.T) {
 	}
 	if _, err := diffFilterChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}},
 		nil); err == nil {
-		t.Error("a filter that cannot be read is no error")
+		t.Error("diffFilterChains() with a malformed filter succeeded, want an error")
 	}
 }

@@ -290,6 +290,6 @@ func compareFilterChains(
 	}
 	t.Logf("%d of %d questions compared, with %d filters of istiod's", compared, len(q.cases), filters)
 	if filters < compared/2 {
-		t.Error("most chains are empty: the questions are wrong")
+		t.Errorf("got %v filters in %v chains, want at least half as many", filters, compared)
 	}
 }

@@ -36,7 +36,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	userValueFiles, err := filepath.Glob("../chart/testdata/people/*.yaml")
 	if err != nil || len(userValueFiles) < 20 {
-		t.Fatalf("%d sets of values, %v", len(userValueFiles), err)
+		t.Fatalf("found %d value files (error: %v), want at least 20", len(userValueFiles), err)
 	}
 	for _, name := range userValueFiles {
 		if filepath.Base(name) == "dual-stack.yaml" {

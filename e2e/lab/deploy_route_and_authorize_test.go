@@ -65,7 +65,7 @@ func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 		}
 		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
 			!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
-			t.Errorf("pod %s saw %q as its peers, %v", pod.Name, peers, err)
+			t.Errorf("peers of pod %s = %q, %v, want only the client", pod.Name, peers, err)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
 		!strings.Contains(err.Error(), "exit code 1") {
-		t.Errorf("exec of a command that fails: %v", err)
+		t.Errorf("Exec() of a failing command = exec of a command that fails: %v, want exit code 1", err)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
 		t.Error("Exec() of a missing command succeeded, want an error")

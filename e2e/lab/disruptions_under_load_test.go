@@ -116,10 +116,10 @@ func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 	}()
 	time.Sleep(5 * time.Second) // allows several reconnection attempts
 	if _, err := s.FetchIdentity(ctx, testNamespace, "client"); err == nil {
-		t.Error("istiod has signed a certificate after its death")
+		t.Error("FetchIdentity() succeeded while istiod is down, want an error")
 	}
 	if now := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
-		t.Errorf("pod %s has replaced %s", now.Name, pod.Name)
+		t.Errorf("the waypoint pod is %s, want %s still running", now.Name, pod.Name)
 	}
 	restarted = true
 	if err := s.StartIstiod(ctx); err != nil {
@@ -245,7 +245,7 @@ spec:
 		leaf := observer.PeerCertificate()
 		// istiod backdates to allow for clock skew.
 		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute {
-			t.Fatalf("the certificate is valid for %v", life)
+			t.Fatalf("the certificate is valid for %v, want about %v", life, ttl)
 		}
 		if left := time.Until(leaf.NotAfter); left <= 0 {
 			t.Errorf("the certificate has expired %v ago", -left)
@@ -267,7 +267,7 @@ func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	// There must be logs of the first pod, its replacement, and the pod with
 	// short-lived certificates.
 	if err != nil || len(files) < 3 {
-		t.Fatalf("logs of waypoints: %q, %v", files, err)
+		t.Fatalf("waypoint logs = logs of waypoints: %q, %v, want at least three", files, err)
 	}
 	requests, errors := 0, 0
 	logLine := regexp.MustCompile(`^\[[^]]+\] "[^"]*" (\d+) (\S+) `)

@@ -145,7 +145,7 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 		t.Fatalf("parse error: %v; input:\n%q", err, out)
 	}
 	if census.Counts["honoured"] < 100 {
-		t.Errorf("only %v fields: is there a configuration?", census.Counts)
+		t.Errorf("field counts = only %v fields: is there a configuration?, want at least 100 supported", census.Counts)
 	}
 	for _, f := range census.Fields {
 		switch {
@@ -170,7 +170,7 @@ func (s *meshTest) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 	} {
 		out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 		if err != nil || !strings.Contains(out, want) {
-			t.Errorf("pilot-agent request GET %s: %v, no %q in %q", path, err, want, lastBytes(out, 500))
+			t.Errorf("pilot-agent request GET %s = %q, %v, want it to contain %q", path, lastBytes(out, 500), err, want)
 		}
 	}
 }

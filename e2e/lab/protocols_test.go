@@ -130,7 +130,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Error("the denied connection is still open after 10s, want it closed")
 	}
 	if conn, err := other.Connect(ctx, s.tcpVIP); err == nil && checkEcho(conn) == nil {
-		t.Error("a connection was opened that the policy forbids")
+		t.Error("a denied client's echo succeeded, want an error")
 	}
 	if err := checkEcho(allowed); err != nil {
 		t.Errorf("echo on the allowed principal's connection failed: the connection of the principal that is "+

@@ -75,7 +75,7 @@ spec:
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
-		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
+		t.Fatalf(`got status %d, TLS for %q, want 200 and "app.example"`, resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
 	for _, r := range m.Waypoint.UnsupportedConfigReport().FailClosedResources {
 		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)

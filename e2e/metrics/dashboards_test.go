@@ -169,13 +169,13 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 	// Both ports must have been scraped, and both must report the requests.
 	for _, job := range []string{istioScrapeJob, "envoy-stats"} {
 		if len(p.queryLabelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
-			t.Errorf("job %s: few requests", job)
+			t.Errorf("job job %s: few requests has fewer than five response codes, want at least five", job)
 		}
 	}
 	if len(p.queryLabelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
 		len(p.queryLabelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+
 			`",pod="waypoint-abc",namespace="default"}`)) != 1 {
-		t.Error("the agent's metrics are on 15020 alone")
+		t.Error("the agent's metrics are not exactly on port 15020, want them only there")
 	}
 
 	// least is the minimum number of queries per dashboard that must return
@@ -217,7 +217,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 				}
 			}
 			if withData < least[name] {
-				t.Errorf("only %d queries have data", withData)
+				t.Errorf("only %d queries have data queries returned data, want at least %v", withData, least[name])
 			}
 			t.Logf("%d queries have data; others are not of a waypoint: %v", withData, others)
 		})
@@ -250,7 +250,7 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 			}
 		}
 		if len(missing) > 0 {
-			t.Errorf("%v have no value: %s", slices.Sorted(maps.Keys(missing)), text)
+			t.Errorf("labels %v are empty in the result of %s", slices.Sorted(maps.Keys(missing)), text)
 		}
 	}
 	for _, direction := range []string{

@@ -134,7 +134,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 		}
 	}
 	if len(keep) != len(jobs) {
-		t.Fatalf("jobs %q: %d are there", jobs, len(keep))
+		t.Fatalf("found %d of the jobs %q, want all", len(keep), jobs)
 	}
 	text, err := yaml.Marshal(map[string]any{
 		"global": map[string]any{

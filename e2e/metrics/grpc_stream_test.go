@@ -64,7 +64,7 @@ func TestGRPCMessagesAreCountedBeforeStreamCloses(t *testing.T) {
 	count(2)
 	select {
 	case err := <-done:
-		t.Fatal("the stream is over: ", err)
+		t.Fatalf("the stream ended early: %v", err)
 	default:
 	}
 	_, err = io.WriteString(w, "\x00\x00\x00\x00\x00")

@@ -78,7 +78,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 			continue
 		}
 		if got := strings.ToLower(f.GetType().String()); got != want.kind {
-			t.Errorf("%s is a %s, not a %s", want.name, got, want.kind)
+			t.Errorf("type of %s = %s, want %s", want.name, got, want.kind)
 		}
 		for _, m := range f.GetMetric() {
 			if got := labelNames(m); got != want.labels {
@@ -88,7 +88,8 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 		}
 		if !strings.Contains(text, "# TYPE "+want.name+" "+want.kind+"\n") ||
 			strings.Contains(text, "# HELP "+want.name+" ") {
-			t.Errorf("%s: not one TYPE line and no HELP line, as from Envoy", want.name)
+			t.Errorf("%s: not one TYPE line and no HELP line, as from Envoy: want one TYPE line and no HELP line, as "+
+				"from Envoy", want.name)
 		}
 		if want.kind == "histogram" {
 			if got := bucketBounds(text, want.name); got != istioBucketBounds {

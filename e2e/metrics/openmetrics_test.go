@@ -76,7 +76,8 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 			exemplars = append(exemplars,
 				fmt.Sprint(l.Get("__name__"), " of ", l.Get("destination_service_name"), " ", x.Labels.String()))
 			if le := l.Get("le"); !x.HasTs || x.Value < 0 {
-				t.Errorf("an exemplar of le %s has the value %v, time %v", le, x.Value, x.HasTs)
+				t.Errorf("exemplar of le %s: value = %v, has timestamp = %v, want a nonnegative value and a timestamp",
+					le, x.Value, x.HasTs)
 			}
 		}
 	}
@@ -134,7 +135,7 @@ func TestPrometheusRecognizesCounterTypes(t *testing.T) {
 		}
 	}
 	if checked == 0 {
-		t.Error("no counter has a name of Envoy's")
+		t.Error("found no counter with an Envoy name, want at least one")
 	}
 }
 

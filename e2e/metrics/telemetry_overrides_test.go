@@ -116,7 +116,7 @@ func findSeries(
 			continue
 		}
 		if series != nil {
-			t.Errorf("%s of %s: more than one series", metric, service)
+			t.Errorf("%s of %s has several series, want one", metric, service)
 		}
 		labels, series = l, m
 	}
@@ -183,13 +183,13 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	checkLabels(t, "istio_request_duration_milliseconds of echo-v1", labels,
 		map[string]string{"mesh": "blue", "source_app": "sleep"}, "destination_principal", "method")
 	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v1"); s != nil {
-		t.Error("istio_request_bytes of echo-v1 is switched off")
+		t.Error("istio_request_bytes of echo-v1 is present, want it disabled")
 	}
 	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v2"); s == nil {
-		t.Error("istio_request_bytes of echo-v2 is not switched off")
+		t.Error("istio_request_bytes of echo-v2 is missing, want it present")
 	}
 	if _, s := findSeries(t, families, "istio_response_bytes", "echo-v1"); s == nil {
-		t.Error("istio_response_bytes of echo-v1 is switched off for clients only")
+		t.Error("istio_response_bytes of echo-v1 is missing, want it disabled only for clients")
 	}
 
 	t.Run("TCP", func(t *testing.T) { testTCPOverrides(t, m) })
@@ -235,16 +235,16 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	})
 	if took := time.Since(opened); took < 800*time.Millisecond ||
 		took > 4500*time.Millisecond+machine.MaxDelaySince(opened) {
-		t.Errorf("reported after %v, not 1 s", took)
+		t.Errorf("the session was reported after reported after %v, not 1 s, want about 1s", took)
 	}
 	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
 	checkLabels(t, "istio_tcp_sent_bytes_total", labels,
 		map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
 	if sent.GetCounter().GetValue() != 18 {
-		t.Errorf("%v bytes were sent", sent.GetCounter().GetValue())
+		t.Errorf("istio_tcp_sent_bytes_total = %v bytes were sent, want 18", sent.GetCounter().GetValue())
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
-		t.Error("istio_tcp_connections_opened_total is switched off")
+		t.Error("istio_tcp_connections_opened_total is present, want it disabled")
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil ||
 		s.GetCounter().GetValue() != 0 {

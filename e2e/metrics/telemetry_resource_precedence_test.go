@@ -107,9 +107,9 @@ func TestMergedTelemetryResourcesSetLabels(t *testing.T) {
 	checkLabels(t, "istio_request_duration_milliseconds", labels,
 		map[string]string{"level": "mesh", "taken_back": "yes"}, "source_cluster", "sum")
 	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v2"); s == nil {
-		t.Error("istio_request_bytes is not switched on again")
+		t.Error("istio_request_bytes is missing, want it enabled again")
 	}
 	if _, s := findSeries(t, families, "istio_response_bytes", "echo-v2"); s != nil {
-		t.Error("istio_response_bytes is not switched off")
+		t.Error("istio_response_bytes is present, want it disabled")
 	}
 }

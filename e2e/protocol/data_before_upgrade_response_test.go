@@ -143,13 +143,13 @@ func TestHugeTrailers(t *testing.T) {
 				}
 			})
 			if resets != times {
-				t.Errorf("%d of %d streams were reset", resets, times)
+				t.Errorf("%d of %d streams were reset, want all", resets, times)
 			}
 		})
 	}
 	stopBystander(t)
 	// A single decoded list would take 36 MB.
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
-		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
+		t.Errorf("peak memory grew by the peak of memory has grown by %d MiB MiB, want at most 32", grown>>20)
 	}
 }

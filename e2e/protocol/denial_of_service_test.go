@@ -185,11 +185,11 @@ func TestFloods(t *testing.T) {
 				this := number.Add(1)
 				sent, received, goAway := runFlood(t, c, a, this)
 				if received > 4000 {
-					t.Errorf("the proxy has sent %d frames", received)
+					t.Errorf("the proxy sent the proxy has sent %d frames frames, want at most 4000", received)
 				}
 				switch {
 				case goAway == nil:
-					t.Errorf("no GOAWAY after %d steps", sent)
+					t.Errorf("received no GOAWAY after no GOAWAY after %d steps iterations, want one", sent)
 				case goAway.ErrCode != http2.ErrCodeEnhanceYourCalm:
 					t.Errorf("GOAWAY %v %q, want ENHANCE_YOUR_CALM", goAway.ErrCode, goAway.DebugData())
 				case (goAway.LastStreamID+1)/2 > a.maxStreamsBeforeClose:
@@ -197,10 +197,12 @@ func TestFloods(t *testing.T) {
 						a.maxStreamsBeforeClose)
 				}
 				if sent >= maxFloodIterations {
-					t.Errorf("the connection survives %d steps", sent)
+					t.Errorf("the connection survived the connection survives %d steps iterations, want it closed",
+						sent)
 				}
 				if got := onRequest[this].Load(); got > a.maxRequests {
-					t.Errorf("%d requests have reached the pod", got)
+					t.Errorf("%d requests have reached the pod requests reached the pod, want at most %v",
+						got, a.maxRequests)
 				}
 			})
 		}
@@ -214,7 +216,7 @@ func TestFloods(t *testing.T) {
 	// Measure CPU time rather than wall time, so that other load on the machine
 	// has no effect. A flood should cost only a few thousand frames.
 	if after-before > time.Duration(attacks)*200*time.Millisecond {
-		t.Errorf("%d attacks took %v of CPU", attacks, after-before)
+		t.Errorf("%d attacks took %v of CPU, want at most 200ms each", attacks, after-before)
 	}
 }
 
@@ -357,7 +359,8 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 		select {
 		case err := <-done:
 			if err != nil || requests == 0 {
-				t.Errorf("another client, after %d requests: %v", requests, err)
+				t.Errorf("the well-behaved client ended with %v after %d requests, want no error and at least one",
+					err, requests)
 			}
 		case <-time.After(defaultTimeout):
 			t.Error("timed out waiting for the well-behaved client's response")
@@ -430,11 +433,11 @@ func TestHugeHeaderLists(t *testing.T) {
 	}
 	stopBystander(t)
 	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests have reached the pod", got)
+		t.Errorf("%d requests have reached the pod requests reached the pod, want 0", got)
 	}
 	// A single decoded list would take 36 MB.
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
-		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
+		t.Errorf("peak memory grew by the peak of memory has grown by %d MiB MiB, want at most 32", grown>>20)
 	}
 }
 
@@ -545,7 +548,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	time.Sleep(200 * time.Millisecond) // observe the proxy while it holds the requests
 	stopBystander(t)
 	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests have reached the pod", got)
+		t.Errorf("%d requests have reached the pod requests reached the pod, want 0", got)
 	}
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 3*100*size {
 		t.Errorf("peak memory grew by %d KiB for 100 header blocks of %d KiB, want at most three times their size",
@@ -570,7 +573,7 @@ func TestSilentConnectionsTimeOut(t *testing.T) {
 			defer func() { _ = c.Close() }() // best-effort cleanup
 			_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 			if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Error("still open after 30 s; 10 s are allowed")
+				t.Error("the silent connection is open after 30s, want it closed after 10s")
 			}
 		})
 	}

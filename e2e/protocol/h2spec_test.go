@@ -66,7 +66,7 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 			added++
 		})
 		if added != 1 {
-			t.Errorf("%d places for the route", added)
+			t.Errorf("the route was added in %d places for the route places, want 1", added)
 		}
 	})
 	dir := t.TempDir()
@@ -107,7 +107,7 @@ func runHTTP2ConformanceCases(t *testing.T, c *config.Config, exceptions []h2spe
 		}
 	})
 	if count < 140 {
-		t.Errorf("only %d cases of h2spec", count)
+		t.Errorf("ran only %d cases of h2spec h2spec cases, want at least 140", count)
 	}
 	for _, e := range exceptions {
 		if !seen[e.caseID] {
@@ -149,8 +149,8 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 	i := slices.IndexFunc(exceptions, func(e h2specException) bool { return e.caseID == id })
 	switch {
 	case i >= 0 && !strings.Contains(outcome, exceptions[i].expectedOutcome):
-		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, outcome,
-			exceptions[i].expectedOutcome)
+		t.Errorf("h2spec case %q (%s) = %s, want the listed exception %q",
+			tc.Desc, tc.Requirement, outcome, exceptions[i].expectedOutcome)
 	case i < 0 && err != nil:
 		t.Errorf("h2spec case %q (%s) failed: %s", tc.Desc, tc.Requirement, outcome)
 	}

@@ -67,12 +67,12 @@ func (x *caseFile) runResponseCases(
 			time.Sleep(5 * time.Millisecond) // let the pod's extra bytes arrive
 		}
 		if last := got[len(got)-1]; !strings.HasPrefix(last, `next: 200 "next`) {
-			t.Errorf("%s: the next client gets %s", c.title, last)
+			t.Errorf("%s: the next client's result = %s, want 200", c.title, last)
 		}
 		if expectedLines := expectedLines(c); golden.Updating() {
 			*expectedLines = got
 		} else if !slices.Equal(got, *expectedLines) {
-			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(*expectedLines, "\n"))
+			t.Errorf("%s: got\n%s\nwant\n%s", c.title, strings.Join(got, "\n"), strings.Join(*expectedLines, "\n"))
 		}
 	}
 	if golden.Updating() {

@@ -40,12 +40,12 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 		case golden.Updating():
 			c.wantEnvoyResults = got
 		default:
-			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
-				strings.Join(c.wantEnvoyResults, "\n"))
+			t.Errorf("%s: Envoy's results:\n%s\nwant\n%s",
+				c.title, strings.Join(got, "\n"), strings.Join(c.wantEnvoyResults, "\n"))
 		}
 		if ours, theirs := countForwardedRequests(c.wantWaypointResults),
 			countForwardedRequests(c.wantEnvoyResults); ours > theirs {
-			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
+			t.Errorf("%s: the waypoint forwards %d requests, want at most Envoy's %d", c.title, ours, theirs)
 		}
 	}
 	for _, problem := range r.findAmbiguouslyFramedRequests() {

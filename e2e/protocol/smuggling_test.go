@@ -128,8 +128,8 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 		if golden.Updating() {
 			c.wantWaypointResults = got
 		} else if strings.Join(got, "\n") != strings.Join(c.wantWaypointResults, "\n") {
-			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"),
-				strings.Join(c.wantWaypointResults, "\n"))
+			t.Errorf("%s: got\n%s\nwant\n%s",
+				c.title, strings.Join(got, "\n"), strings.Join(c.wantWaypointResults, "\n"))
 		}
 	}
 	for _, problem := range r.findAmbiguouslyFramedRequests() {
@@ -181,7 +181,7 @@ func sendCases(
 		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
 	}
 	for _, stray := range r.unexpectedRequests() {
-		t.Errorf("the pod got a request of no case: %s", stray)
+		t.Errorf("the pod received an unexpected request: the pod got a request of no case: %s", stray)
 	}
 	return out
 }

@@ -59,8 +59,8 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	}
 	time.Sleep(100 * time.Millisecond) // let the last frames arrive
 	if got := maxPendingResets.Load(); got > maxEarlyResetsZtunnelTolerates {
-		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
-			maxEarlyResetsZtunnelTolerates)
+		t.Errorf("%d streams were reset before the server accepted them, want at most %d",
+			got, maxEarlyResetsZtunnelTolerates)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnelCount.Load(), maxPendingResets.Load())
 }

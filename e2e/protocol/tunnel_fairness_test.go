@@ -132,7 +132,7 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 			testutil.NoError(t, g.Wait())
 			t.Logf("%d requests, the slowest took %v", clients*tc.each, time.Duration(worst.Load()))
 			if k := lateCount.Load(); k > 0 {
-				t.Errorf("%d of them took more than %v", k, late)
+				t.Errorf("%d requests took more than %v, want none", k, late)
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func TestEverySampleStartsTheDemo(t *testing.T) {
 		}))
 	}
 	if count < 50 {
-		t.Errorf("found only %d samples in %s", count, dir)
+		t.Errorf("found %d samples in %s, want at least 50", count, dir)
 	}
 }
 

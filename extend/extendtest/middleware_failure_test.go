@@ -185,6 +185,6 @@ func TestReadingBodyAfterNextFails(t *testing.T) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://shop.test/", strings.NewReader("hello")))
 	if err := <-read; !errors.Is(err, http.ErrBodyReadAfterClose) || !strings.Contains(w.Body.String(), "HELLO") {
-		t.Errorf("%v, and the client got %q", err, w.Body)
+		t.Errorf(`Read() = %v with response %q, want ErrBodyReadAfterClose and "HELLO"`, err, w.Body)
 	}
 }

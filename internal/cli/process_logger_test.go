@@ -31,7 +31,7 @@ func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	select {
 	case <-written:
 	case <-time.After(30 * time.Second):
-		t.Fatal("a line of the log waits for its reader")
+		t.Fatal("logging blocked on a stalled reader, want it to return")
 	}
 
 	lines := bufio.NewScanner(reader)
@@ -70,7 +70,7 @@ func TestLogCloseDoesNotBlockOnStalledReader(t *testing.T) {
 	select {
 	case <-closed:
 	case <-time.After(30 * time.Second):
-		t.Error("the end waits for the log's reader")
+		t.Error("Close() blocked on a stalled reader, want it to return")
 	}
 	_, _ = reader.Close(), writer.Close()
 }

@@ -107,7 +107,8 @@ func TestParseLogLevel(t *testing.T) {
 	}
 	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn ||
 		!slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
-		t.Errorf("levels that do not exist: %v, %q", got, invalid)
+		t.Errorf("parseLogLevel() = levels that do not exist: %v, %q, want WARN and the two invalid levels",
+			got, invalid)
 	}
 }
 

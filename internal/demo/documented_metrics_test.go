@@ -56,7 +56,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	}
 	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), readAllDocs(t)
 	if len(names) < 20 {
-		t.Errorf("the page has only %d metrics of ours", len(names))
+		t.Errorf("the scrape has the page has only %d metrics of ours waypoint metrics, want at least 20", len(names))
 	}
 	for _, m := range names {
 		if !strings.Contains(text, string(m[1])) {
@@ -79,7 +79,7 @@ func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 	}
 	names := regexp.MustCompile(`(?:Counter\(|Gauge\(|{Name: )"(\w+)"`).FindAllSubmatch(source, -1)
 	if len(names) < 40 {
-		t.Errorf("only %d metrics were found in the source", len(names))
+		t.Errorf("found only %d metrics were found in the source metrics in the source, want at least 40", len(names))
 	}
 	for _, m := range names {
 		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
@@ -102,6 +102,6 @@ func TestSettingsAreDocumented(t *testing.T) {
 		}
 	}
 	if found < 7 {
-		t.Errorf("only %d settings were found in the source", found)
+		t.Errorf("found only %d settings were found in the source settings in the source, want at least 7", found)
 	}
 }

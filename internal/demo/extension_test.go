@@ -83,10 +83,11 @@ func TestRateLimitGuideExampleWorks(t *testing.T) {
 		allowed++
 	}
 	if allowed < 5 || status != http.StatusTooManyRequests || retryAfter == "" {
-		t.Errorf("after %d allowed requests: status %d, Retry-After %q", allowed, status, retryAfter)
+		t.Errorf("after %d allowed requests: status %d, Retry-After %q, want a 429 with Retry-After after at least 5",
+			allowed, status, retryAfter)
 	}
 	if status, _ := checkout("bob"); status != http.StatusOK {
-		t.Errorf("another user got status %d", status)
+		t.Errorf("status for another user = another user got status %d, want 200", status)
 	}
 }
 

@@ -156,7 +156,7 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := WriteDefaultManifests(dir); err == nil {
-		t.Error("files are overwritten")
+		t.Error("WriteDefaultManifests() over existing files succeeded, want an error")
 	}
 	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
 		t.Fatal(err)

@@ -259,7 +259,8 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 		e := (<-seen).logEntry
 		if status != 503 || strings.Trim(e.Route, "-") != route ||
 			!strings.Contains(e.FailureReason+e.TroubleshootingHint, "VirtualService v.default") {
-			t.Errorf("%s: status %d, log entry %+v", path, status, e)
+			t.Errorf("%s: status %d, log entry %+v, want 503 on route %q with a reason that names the VirtualService",
+				path, status, e, route)
 		}
 	}
 	r := httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/grpc", http.NoBody)

@@ -37,10 +37,11 @@ func TestVerifyWaypointCert(t *testing.T) {
 			t.Errorf("verifyWaypointCert(%q) = %v, want valid = %v", identity, err, good)
 		}
 		if verifyWaypointCert(s, other.RootCertPool(), identity) == nil {
-			t.Errorf("%q: the certificate of another mesh is taken", identity)
+			t.Errorf("verifyWaypointCert(%q: the certificate of another mesh is taken) with another mesh's root "+
+				"succeeded, want an error", identity)
 		}
 	}
 	if verifyWaypointCert(&tls.ConnectionState{}, mesh.RootCertPool(), "") == nil {
-		t.Error("no certificate is taken for one")
+		t.Error("verifyWaypointCert() without a certificate succeeded, want an error")
 	}
 }

@@ -209,7 +209,7 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 			unsupported)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
-		t.Error("Empty is wrong")
+		t.Error("Empty() is true for the compiled logs or false for nil, want the opposite")
 	}
 	(*Logs)(nil).Log(&telemetry.Record{}) // must not panic
 }
@@ -271,7 +271,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 	all[1].Log(&telemetry.Record{ResponseCode: 200, Path: "/2"})
 	files.Close() // flushes
 	if b, _ := os.ReadFile(path); string(b) != "200 /2 -\n" {
-		t.Errorf("after the rotation the file has %q", b)
+		t.Errorf("file after the rotation = after the rotation the file has %q, want only the second line", b)
 	}
 	all[0].Log(&telemetry.Record{})
 	if files.Dropped() != 1 {
@@ -292,7 +292,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, w := io.Pipe()
 			if took := logToStalledPipe(t, r, w); took != 0 {
-				t.Errorf("Log waited for %v", took)
+				t.Errorf("Log() blocked for Log waited for %v, want 0", took)
 			}
 		})
 	})
@@ -324,7 +324,7 @@ func logToStalledPipe(t *testing.T, r io.Reader, w io.WriteCloser) time.Duration
 	files.Close()
 	_ = w.Close()
 	if got := <-read; uint64(got)+files.Dropped() != lines {
-		t.Errorf("%d lines written and %d dropped of %d", got, files.Dropped(), lines)
+		t.Errorf("got %d lines written and %d dropped, want %d in total", got, files.Dropped(), lines)
 	}
 	return took
 }
@@ -339,6 +339,6 @@ func TestLogDoesNotAllocate(t *testing.T) {
 		logs.Log(&rec) // grow the buffer to its final size
 	}
 	if n := testing.AllocsPerRun(100, func() { logs.Log(&rec) }); n > 0 {
-		t.Errorf("Log allocates %v times", n)
+		t.Errorf("Log() allocates Log allocates %v times times, want 0", n)
 	}
 }

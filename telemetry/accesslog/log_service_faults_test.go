@@ -42,7 +42,7 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 	defer cancel()
 	s.Close(ctx)
 	if got := s.Counts(); got.Sent+got.Dropped+got.Failed != n {
-		t.Errorf("%+v do not add up to %d", got, n)
+		t.Errorf("Counts() = %+v, want a total of %d", got, n)
 	}
 }
 
@@ -163,7 +163,8 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 			}
 			s.Close(t.Context())
 			if got := s.Counts(); got != (ServiceCounts{Sent: 7, Failed: 3, Rejected: 3}) || c.entryCount() != 10 {
-				t.Errorf("counts %+v, of %d entries", got, c.entryCount())
+				t.Errorf("Counts() = %+v with %d entries received, want 7 sent and 3 rejected of 10",
+					got, c.entryCount())
 			}
 			if !strings.Contains(out.String(), "too old") || !strings.Contains(out.String(), "lost=3") {
 				t.Errorf(`log = logged %s, want "too old" and lost=3`, out)

@@ -131,7 +131,8 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			synctest.Wait()
 			if q.senderRunning || closed != i+1 || sent != i+1 {
-				t.Errorf("after %d: running %v, %d times closed, %d sent", i, q.senderRunning, closed, sent)
+				t.Errorf("round %d: running = %v, closed = %d, sent = %d, want false and %v of each",
+					i, q.senderRunning, closed, sent, i+1)
 			}
 		}
 		q.Stop(t.Context())

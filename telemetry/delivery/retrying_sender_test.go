@@ -59,11 +59,11 @@ func TestBatchWaitsForCollector(t *testing.T) {
 				"per retry", last, err, len(c.attemptTimes), waited)
 		}
 		if c.attemptTimes[1] > 2*FirstPause {
-			t.Errorf("second attempt after %v", c.attemptTimes[1])
+			t.Errorf("second attempt after %v, want within %v", c.attemptTimes[1], 2*FirstPause)
 		}
 		for i := 1; i < len(c.attemptTimes); i++ {
 			if d := c.attemptTimes[i] - c.attemptTimes[i-1]; d < FirstPause/2 || d > 2*LongestPause {
-				t.Errorf("%v between attempts %d and %d", d, i, i+1)
+				t.Errorf("waited %v between attempts %d and %d, want %v to %v", d, i, i+1, FirstPause/2, 2*LongestPause)
 			}
 		}
 	})
@@ -76,13 +76,14 @@ func TestBatchIsNotRetriedAfterRetryPeriod(t *testing.T) {
 	busy := func(context.Context, int) error { return &RetryableError{Err: errCollectorBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {
 		if took := time.Since(c.start); !errors.Is(err, errCollectorBusy) || took != Keep {
-			t.Errorf("given up after %v, error %v", took, err)
+			t.Errorf("Send() = %v after %v, want errCollectorBusy after %v", err, took, Keep)
 		}
 		n := len(c.attemptTimes)
 		s := Sender{Timeout: time.Second}
 		if err := s.Send(t.Context(), c.start, c.export); !errors.Is(err, errCollectorBusy) ||
 			len(c.attemptTimes) != n+1 {
-			t.Errorf("%d attempts for an old one, error %v", len(c.attemptTimes)-n, err)
+			t.Errorf("Send() of an expired batch = %v after %d attempts, want errCollectorBusy after 1",
+				err, len(c.attemptTimes)-n)
 		}
 	})
 }
@@ -139,7 +140,7 @@ func TestTimeoutGrowsForSlowCollector(t *testing.T) {
 			err = errors.Join(err, s.Send(t.Context(), time.Now(), c.export))
 		}
 		if len(c.attemptTimes) != 5 || err != nil {
-			t.Errorf("%d attempts for four batches, error %v", len(c.attemptTimes), err)
+			t.Errorf("four batches took %d attempts with error %v, want 5 and nil", len(c.attemptTimes), err)
 		}
 	})
 }
@@ -160,7 +161,7 @@ func TestSendReturnsWhenContextEnds(t *testing.T) {
 				return &RetryableError{Err: errCollectorBusy, After: time.Minute}
 			})
 			if took := time.Since(began); !errors.Is(err, errCollectorBusy) || took != 10*time.Second {
-				t.Errorf("ended after %v, error %v", took, err)
+				t.Errorf("Send() = %v after %v, want errCollectorBusy after 10s", err, took)
 			}
 			cancel()
 		}

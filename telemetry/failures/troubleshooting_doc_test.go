@@ -36,7 +36,8 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 		explained = append(explained, m[1])
 		var cause Cause
 		if err := cause.UnmarshalText([]byte(m[1])); err != nil || cause.Title() != m[2] {
-			t.Errorf("%s calls %s %q, and the proxy %q (%v)", troubleshootingDocPath, m[1], m[2], cause.Title(), err)
+			t.Errorf("%s: title of %s = %q, want the proxy's %q (error: %v)",
+				troubleshootingDocPath, m[1], m[2], cause.Title(), err)
 		}
 		if want[m[1]] != m[3] && !golden.Updating() {
 			t.Errorf("%s says of %s\n%swant\n%s", troubleshootingDocPath, m[1], m[3], want[m[1]])

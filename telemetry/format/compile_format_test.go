@@ -154,12 +154,12 @@ func TestTextFixtures(t *testing.T) {
 			}
 		default:
 			if in.Text() != "" && !strings.HasPrefix(in.Text(), "#") {
-				t.Fatalf("line %d: %q is no field of a case", line, in.Text())
+				t.Fatalf("line %d: unknown field in %q", line, in.Text())
 			}
 		}
 	}
 	if cases < 20 {
-		t.Errorf("only %d cases were read", cases)
+		t.Errorf("read only %d cases were read cases, want at least 20", cases)
 	}
 }
 

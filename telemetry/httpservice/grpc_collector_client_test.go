@@ -36,7 +36,7 @@ func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 		synctest.Wait()
 		for i := 1; i < len(tries); i++ {
 			if d := tries[i].Sub(tries[i-1]); d > LongestRetry*5/4 {
-				t.Errorf("%v between tries %d and %d", d, i-1, i)
+				t.Errorf("waited %v between attempts %d and %d, want at most %v", d, i-1, i, LongestRetry*5/4)
 			}
 		}
 		if len(tries) < int(downtime/LongestRetry)/2 {

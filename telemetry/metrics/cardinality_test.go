@@ -91,8 +91,8 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	keys := 0
 	m.forEachCacheShard(func(s *seriesCacheShard) { keys += len(s.entries) })
 	if counted != 20_000 || len(m.seriesByLabels) != 1000 || keys > 10_000 {
-		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted,
-			len(m.seriesByLabels), keys)
+		t.Errorf("counted %d requests in %d label sets with %d keys, want 20000 in 1000 with at most 10000",
+			counted, len(m.seriesByLabels), keys)
 	}
 	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
 		t.Errorf("the overflow was logged %d times, want once: %s", n, log.String())
@@ -114,9 +114,9 @@ func TestRemovingLabelsAvoidsSeriesOverflow(t *testing.T) {
 		}
 	}
 	if card := m.Cardinality(); card.LabelSets != 100 || card.Refused != 0 {
-		t.Errorf("%d label sets, %d refused", card.LabelSets, card.Refused)
+		t.Errorf("got %d label sets, %d refused, want 100 and 0", card.LabelSets, card.Refused)
 	}
 	if got := renderMetrics(t, m); strings.Count(got, "} 200\n") < 100 {
-		t.Error("a service's requests are not all in its series")
+		t.Error("fewer than 100 series have a count of 200, want one per Service")
 	}
 }

@@ -57,7 +57,7 @@ func TestCustomMetricDefinitions(t *testing.T) {
 		"istio_upload_size_count{mesh=\"blue\"} 3\n",
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%s is not in\n%s", want, got)
+			t.Errorf("the metrics do not contain %s:\n%s", want, got)
 		}
 	}
 	if n := strings.Count(got, "istio_requests_total{"); n != 3 { // one series per response code
@@ -74,7 +74,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	now = now.Add(time.Hour)
 	session := c.OpenTCP(&telemetry.Record{Start: now})
 	if got = renderMetrics(t, m); strings.Contains(got, "istio_errors{") {
-		t.Errorf("a series is kept for ever, or a session counts before its end:\n%s", got)
+		t.Errorf("metrics:\na series is kept for ever, or a session counts before its end:\n%s\nwant no istio_errors "+
+			"series, neither an expired one nor one of an open session", got)
 	}
 	session.Close(&telemetry.Record{Start: now})
 	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{") {

@@ -180,13 +180,13 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	r.Flags = telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
 	if n := testing.AllocsPerRun(200, func() { c.ObserveHTTP(&r) }); n != 0 {
-		t.Errorf("ObserveHTTP allocates %v times", n)
+		t.Errorf("ObserveHTTP allocates %v times, want 0", n)
 	}
 	if n := testing.AllocsPerRun(200, func() { c.ObserveMessages(&r, "", 1, 1) }); n != 0 {
-		t.Errorf("ObserveMessages allocates %v times", n)
+		t.Errorf("ObserveMessages allocates %v times, want 0", n)
 	}
 	if n := testing.AllocsPerRun(200, func() { conn := c.OpenTCP(&r); conn.Close(&r) }); n != 0 {
-		t.Errorf("OpenTCP and Close allocate %v times", n)
+		t.Errorf("OpenTCP and Close allocate %v times, want 0", n)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestEqualPeersShareASeries(t *testing.T) {
 	}
 	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 ||
 		!strings.Contains(got, "mutual_tls\"} 3\n") {
-		t.Errorf("not one series with 3 requests:\n%s", got)
+		t.Errorf("metrics:\nnot one series with 3 requests:\n%s\nwant one series with 3 requests", got)
 	}
 }
 
@@ -227,10 +227,10 @@ func TestIdleSeriesExpire(t *testing.T) {
 	}
 	got := renderMetrics(t, m)
 	if strings.Contains(got, `response_code="404"`) {
-		t.Error("the idle series is still there")
+		t.Error("the idle series is present, want it expired")
 	}
 	if !strings.Contains(got, `mutual_tls"} 12`) {
-		t.Errorf("the used series has lost counts:\n%s", got)
+		t.Errorf("metrics:\nthe used series has lost counts:\n%s\nwant a count of 12 in the used series", got)
 	}
 	if !strings.Contains(got, "istio_tcp_connections_opened_total") {
 		t.Error("the series of an open connection expired, want it kept")
@@ -238,7 +238,7 @@ func TestIdleSeriesExpire(t *testing.T) {
 	conn.Close(&open)
 	now = now.Add(12 * time.Minute)
 	if got = renderMetrics(t, m); strings.Contains(got, "istio_requests_total") || strings.Contains(got, "istio_tcp") {
-		t.Errorf("idle series are still there:\n%s", got)
+		t.Errorf("metrics:\nidle series are still there:\n%s\nwant all idle series expired", got)
 	}
 	now = now.Add(time.Minute)
 	kept.Start = now
@@ -268,14 +268,15 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 		t.Errorf("%d series, want 3 and the overflow", n)
 	}
 	if !strings.Contains(got, `connection_security_policy="none"} 14`) {
-		t.Errorf("the 14 other requests are not in the overflow series:\n%s", got)
+		t.Errorf("metrics:\nthe 14 other requests are not in the overflow series:\n%s\nwant 14 requests in the "+
+			"overflow series", got)
 	}
 	if !strings.Contains(got, "waypoint_telemetry_series_overflow_total 7\n") ||
 		!strings.Contains(got, "waypoint_telemetry_series 3\n") {
-		t.Errorf("the overflow is not visible:\n%s", got)
+		t.Errorf("metrics:\nthe overflow is not visible:\n%s\nwant 7 overflows and 3 series reported", got)
 	}
 	if n := strings.Count(log.String(), "\n"); n != 1 || !strings.Contains(log.String(), "label_sets=3") {
-		t.Errorf("not one line in the log: %q", log.String())
+		t.Errorf("log = not one line in the log: %q, want one line with label_sets=3", log.String())
 	}
 	card := m.Cardinality()
 	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 ||
@@ -312,12 +313,12 @@ func TestMetricOverrides(t *testing.T) {
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	if strings.Contains(got, "istio_request_bytes") || !strings.Contains(got, "istio_response_bytes") {
-		t.Errorf("drop acts on the wrong metrics")
+		t.Error("drop did not remove exactly istio_request_bytes, want istio_response_bytes kept")
 	}
 	want := `istio_requests_total{reporter="waypoint",source_workload="productpage-v1",source_canonical_service="productpage",source_canonical_revision="v1",source_workload_namespace="frontend",source_principal="spiffe://cluster.local/ns/frontend/sa/productpage",source_version="v1",source_cluster="c1",`
 	if !strings.Contains(got, want) ||
 		!strings.Contains(got, `connection_security_policy="mutual_tls",path="unknown",team="blue"} 2`) {
-		t.Errorf("labels are not as configured:\n%s", got)
+		t.Errorf("metrics:\nlabels are not as configured:\n%s\nwant the configured labels", got)
 	}
 	if c.ReportingInterval() != 7*time.Second {
 		t.Errorf("ReportingInterval() = interval is %v, want 7s", c.ReportingInterval())
@@ -327,11 +328,12 @@ func TestMetricOverrides(t *testing.T) {
 		"metrics[requests_total].dimensions[path]", "metrics[response_bytes].match", "metrics[no_such]",
 	} {
 		if !strings.Contains(all, name) {
-			t.Errorf("%s is not reported; reported is %q", name, unsupported)
+			t.Errorf("unsupported settings = %q, want one about %s", unsupported, name)
 		}
 	}
 	if _, un := m.Chain(&stats.PluginConfig{}); len(un) != 1 || !strings.Contains(un[0], "reporter") {
-		t.Errorf("another reporter is reported as %q", un)
+		t.Errorf("unsupported settings for another reporter = another reporter is reported as %q, want one about the "+
+			"reporter", un)
 	}
 }
 
@@ -346,7 +348,8 @@ func TestSimilarConfigsAreNotMerged(t *testing.T) {
 		}).ObserveHTTP(&r)
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
-		t.Errorf("the labels of one are on the other's requests:\n%s", got)
+		t.Errorf("metrics:\nthe labels of one are on the other's requests:\n%s\nwant each config's labels only on "+
+			"its own requests", got)
 	}
 }
 
@@ -389,7 +392,7 @@ func TestCacheLookupIgnoresRemovedTimeSeries(t *testing.T) {
 	in, found := &m.seriesCacheShards[i], m.seriesCacheShards[i].lastFoundEntry.Load()
 	m.removeIdleSeriesLocked(testStartTime.Add(time.Hour), highCardinalityIdleTimeout)
 	if in.lastFoundEntry.Load() != nil || len(m.seriesByLabels) != 0 {
-		t.Fatal("an idle series is kept")
+		t.Fatal("an idle series is still cached, want it removed")
 	}
 	in.lastFoundEntry.Store(found)
 	c.ObserveHTTP(&r)
@@ -529,7 +532,7 @@ func TestLabelValuesAreEscaped(t *testing.T) {
 	}
 	for _, l := range families["istio_requests_total"].GetMetric()[0].GetLabel() {
 		if l.GetName() == "destination_service" && l.GetValue() != "a\"b\\c\nd\uFFFD}" {
-			t.Errorf("the label is %q", l.GetValue())
+			t.Errorf("destination_service = the label is %q, want the value with invalid UTF-8 replaced", l.GetValue())
 		}
 	}
 }

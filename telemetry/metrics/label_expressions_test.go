@@ -37,13 +37,14 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 		`request_host="b"} 1`, `source_version="unknown"`,
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%s is not in\n%s", want, got)
+			t.Errorf("the metrics do not contain %s:\n%s", want, got)
 		}
 	}
 	_, sizes, _ := strings.Cut(got, "# TYPE istio_request_bytes histogram")
 	sizes, _, _ = strings.Cut(sizes, "# TYPE")
 	if sizes == "" || strings.Contains(sizes, ",app=") {
-		t.Errorf("a label of one metric is on another:\n%s", sizes)
+		t.Errorf("size metric = a label of one metric is on another:\n%s, want it without another metric's label",
+			sizes)
 	}
 }
 
@@ -78,7 +79,7 @@ func TestMatchRestrictsOverride(t *testing.T) {
 		`connection_security_policy="none",path="/c"} 1`,
 	} {
 		if !strings.Contains(got, want) {
-			t.Errorf("%s is not in\n%s", want, got)
+			t.Errorf("the metrics do not contain %s:\n%s", want, got)
 		}
 	}
 	if n := strings.Count(got, "istio_requests_total{"); n != 2 {

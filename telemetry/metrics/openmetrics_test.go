@@ -123,14 +123,14 @@ func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 		if declared, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			name, _, _ := strings.Cut(declared, " ")
 			if families[name] {
-				t.Errorf("%s is there twice", name)
+				t.Errorf("family %s is there twice is declared twice, want once", name)
 			}
 			families[name] = true
 		}
 	}
 	if !strings.Contains(text,
 		"# TYPE istio_agent_go_memstats_alloc_bytes_total counter\nistio_agent_go_memstats_alloc_bytes_total ") {
-		t.Errorf("no bytes of memory in\n%s", text)
+		t.Errorf("the metrics lack istio_agent_go_memstats_alloc_bytes_total:\nno bytes of memory in\n%s", text)
 	}
 }
 

@@ -91,7 +91,8 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK ||
 		!strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
-		t.Errorf("status %d, content type %q", resp.StatusCode, resp.Header.Get("Content-Type"))
+		t.Errorf("got status %d, content type %q, want 200 in the text format",
+			resp.StatusCode, resp.Header.Get("Content-Type"))
 	}
 	body := io.Reader(resp.Body)
 	if resp.Header.Get("Content-Encoding") == "gzip" {
@@ -129,7 +130,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		}
 	}
 	if strings.Contains(proxy, AgentPrefix) || strings.Contains(proxy, "# HELP istio_") {
-		t.Error("15090 shows agent metrics, or HELP lines")
+		t.Error("the proxy's metrics include agent metrics or HELP lines, want neither")
 	}
 	merged := scrape(t, r.MergedHandler(), "gzip")
 	for _, want := range []string{
@@ -145,7 +146,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	if _, err := parser.TextToMetricFamilies(strings.NewReader(merged)); err != nil {
-		t.Errorf("not the Prometheus text format: %v", err)
+		t.Errorf("parsing the merged metrics: not the Prometheus text format: %v", err)
 	}
 }
 
@@ -165,10 +166,10 @@ func TestFailingCollectorIsIsolated(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Proxy.MustRegister(failingCollector{})
 	if got := scrape(t, r.ProxyHandler(), "identity"); !strings.Contains(got, "istio_build{") {
-		t.Error("the other metrics are missing")
+		t.Error("istio_build is missing after a collector failed, want it kept")
 	}
 	if got := scrape(t, r.MergedHandler(),
 		"identity"); !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
-		t.Errorf("the failure is not counted:\n%s", got)
+		t.Errorf("metrics:\nthe failure is not counted:\n%s\nwant one counted scrape failure", got)
 	}
 }

@@ -18,12 +18,13 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 		i := durationBucketIndex(us)
 		bound := bucketUpperBound(i)
 		if bound < us || bound > us+us/8+1 || i < last {
-			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d)", us, i, bound, last)
+			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d), want a bound at most 1/8 above the "+
+				"value, in ascending buckets", us, i, bound, last)
 		}
 		last = i
 	}
 	if i := durationBucketIndex(1 << 60); i != numDurationBuckets-1 {
-		t.Errorf("a very long one is in bucket %d", i)
+		t.Errorf("durationBucketIndex(1<<60) = a very long one is in bucket %d, want the last bucket", i)
 	}
 }
 

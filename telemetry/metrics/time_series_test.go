@@ -91,7 +91,7 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 		for range 24 {
 			now = now.Add(time.Hour)
 			if got := renderMetrics(t, m); !strings.Contains(got, fmt.Sprintf(`mutual_tls"} %d`+"\n", day+1)) {
-				t.Fatalf("not %d requests on day %d:\n%s", day+1, day, got)
+				t.Fatalf("day %d: want %d requests in:\n%s", day, day+1, got)
 			}
 		}
 	}
@@ -147,7 +147,7 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 		t.Error("the replaced Service is still referenced, want it collected")
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 8\n") {
-		t.Errorf("not all are counted:\n%s", got)
+		t.Errorf("metrics:\nnot all are counted:\n%s\nwant a count of 8", got)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestAddedLabelsAreSorted(t *testing.T) {
 	mustCompileStatsFilter(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
 	mustCompileStatsFilter(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)
 	if got := renderMetrics(t, m); !strings.Contains(got, `x="1",y="2"} 2`) {
-		t.Errorf("not one series:\n%s", got)
+		t.Errorf("metrics:\nnot one series:\n%s\nwant one series with a count of 2", got)
 	}
 }
 

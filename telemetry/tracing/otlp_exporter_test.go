@@ -124,7 +124,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 			s.Finish(sampleTelemetryRecord(), "op")
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 1}) {
-				t.Errorf("counts %+v after %d attempts to connect", got, dials)
+				t.Errorf("Counts() = %+v after %d dials, want 1 sent", got, dials)
 			}
 		})
 	}
@@ -157,7 +157,7 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(sampleTelemetryRecord(), "op")
 		if time.Now().After(deadline) {
-			t.Fatalf("counts %+v after %d connections", p.Counts(), dials)
+			t.Fatalf("timed out waiting for the export; Counts() = %+v after %d connections", p.Counts(), dials)
 		}
 	}
 	closeProvider(t, p)
@@ -236,7 +236,7 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 		}
 	}
 	if begun < 50 || begun > 300 || continued != 5000 { // the loop may cross a minute boundary
-		t.Errorf("%d traces begin, %d go on", begun, continued)
+		t.Errorf("sampled %d root spans and %d child spans, want 50 to 300 and 5000", begun, continued)
 	}
 
 	var r rootSpanLimiter
@@ -250,12 +250,12 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 	}
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	if n := count(noon, 500); n != 500 {
-		t.Errorf("%d of 500 requests of a quiet minute", n)
+		t.Errorf("sampled %d of 500 requests of a quiet minute requests in a quiet minute, want all 500", n)
 	}
 	if n := count(noon.Add(59*time.Second), 1_000_000); n < 350 || n > 650 {
-		t.Errorf("%d more of a busy one", n)
+		t.Errorf("sampled %d more of a busy one more requests in a busy minute, want 350 to 650", n)
 	}
 	if n := count(noon.Add(time.Minute), 500); n != 500 {
-		t.Errorf("%d of 500 requests of the next minute", n)
+		t.Errorf("sampled %d of 500 requests of the next minute requests in the next minute, want all 500", n)
 	}
 }

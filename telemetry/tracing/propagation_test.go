@@ -77,7 +77,7 @@ func TestRequestIDsAreUniqueUUIDs(t *testing.T) {
 	for range 10000 {
 		s := NewRequestID()
 		if seen[s] || !form.MatchString(s) {
-			t.Fatalf("%q is no new UUID", s)
+			t.Fatalf("NewRequestID() = %q is no new UUID, want a new UUID", s)
 		}
 		seen[s] = true
 	}
@@ -86,7 +86,7 @@ func TestRequestIDsAreUniqueUUIDs(t *testing.T) {
 	}
 	for _, r := range []Reason{NotTraced, Sampled, ServiceForced, ClientForced} {
 		if got := ReasonOf(WithReason(testRequestID, r)); got != r {
-			t.Errorf("reason %v is read back as %v", r, got)
+			t.Errorf("ReasonOf() = %v, want %v", got, r)
 		}
 	}
 	if c, err := CompileRequestID(nil); err != nil || c != DefaultRequestID {
@@ -254,18 +254,19 @@ func TestTraceIDOptions(t *testing.T) {
 		t.Errorf("TraceID() = 64 bits: %s, want 16 digits", narrow.TraceID())
 	}
 	if narrow.Inject(out); out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
-		t.Errorf("64 bits, not sampled: %v", out)
+		t.Errorf("injected headers = 64 bits, not sampled: %v, want an unsampled span with the 64-bit trace ID", out)
 	}
 	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
 		`"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
 	if ts := stamped.spanContext.traceIDHigh >> 32; ts < 1700000000 {
-		t.Errorf("timestamp in the id: %d", ts)
+		t.Errorf("timestamp in the trace ID = timestamp in the id: %d, want the current time", ts)
 	}
 	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
 		Sampled)
 	if out = (headerMap{}); len(out) == 0 {
 		if quiet.Inject(out); len(out) != 0 || !quiet.Sampled() {
-			t.Errorf("no_context_propagation: %v", out)
+			t.Errorf("injected headers with no_context_propagation = no_context_propagation: %v, want none, and the "+
+				"span sampled", out)
 		}
 	}
 	// A 64-bit Zipkin ID in W3C format.

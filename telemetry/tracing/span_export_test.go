@@ -77,7 +77,7 @@ func TestZipkinExport(t *testing.T) {
 	}
 	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" ||
 		s.TraceID.High == 0 {
-		t.Errorf("root span of a failed request: %+v", s)
+		t.Errorf("span of a failed request = root span of a failed request: %+v, want a root span with an error", s)
 	}
 	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
 		q.Header.Get("Content-Type") != "application/json" {
@@ -139,7 +139,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	}
 	s := req.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if got := fmt.Sprintf("00-%x-%x-01", s.TraceId, s.SpanId); got != out["traceparent"] {
-		t.Errorf("span %s, but injected was %s", got, out["traceparent"])
+		t.Errorf("exported span = %s, want the injected %s", got, out["traceparent"])
 	}
 	if s.Kind != tracepb.Span_SPAN_KIND_SERVER || s.Name != "op" ||
 		fmt.Sprintf("%x", s.ParentSpanId) != "00f067aa0ba902b7" || s.TraceState != "a=1" ||
@@ -167,7 +167,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	}
 	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
 		len(bad.ParentSpanId) != 0 {
-		t.Errorf("root span of a failed request: %v", bad)
+		t.Errorf("span of a failed request = root span of a failed request: %v, want a root span with an error", bad)
 	}
 }
 

@@ -30,7 +30,7 @@ func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	}
 	var none *Tracer
 	if got, r := none.Decide(headerMap{}, testRequestID); got != testRequestID || r != NotTraced {
-		t.Error("a nil tracer decides")
+		t.Error("Decide() on a nil tracer changed the ID or sampled, want NotTraced")
 	}
 }
 
@@ -79,7 +79,7 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 		"tracing.custom_tags[x]: operator %NOPE%",
 	} {
 		if !strings.Contains(all, want) {
-			t.Errorf("%s is not reported: %q", want, unsupported)
+			t.Errorf("unsupported settings = %q, want one about %s", unsupported, want)
 		}
 	}
 }
@@ -121,6 +121,7 @@ func TestIstiodConfigIsFullySupported(t *testing.T) {
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, string(bytes.TrimSpace(b)))
 	if tr.randomSampling != 100 || tr.clientSampling != 10000 || len(tr.customTags) < 20 {
-		t.Errorf("random %d, client %d, %d tags", tr.randomSampling, tr.clientSampling, len(tr.customTags))
+		t.Errorf("got random %d, client %d, %d tags, want 100, 10000 and at least 20 tags",
+			tr.randomSampling, tr.clientSampling, len(tr.customTags))
 	}
 }

@@ -31,7 +31,7 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 		"collector_cluster":"outbound|8126||agent.obs.svc.cluster.local"}}}`)
 	for range 400 { // simulate 400 services
 		if _, _, err := p.Tracer(datadog, DefaultRequestID); err == nil {
-			t.Fatal("Datadog is supported")
+			t.Fatal("Tracer() for Datadog succeeded, want an error")
 		}
 	}
 	if got, want := log.Take(),

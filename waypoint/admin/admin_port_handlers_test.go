@@ -67,7 +67,7 @@ func TestClustersEndpoint(t *testing.T) {
 		}
 		return
 	}
-	t.Error("the cluster is not there")
+	t.Error("GET /clusters does not list the cluster")
 }
 
 func TestLoggingEndpoint(t *testing.T) {
@@ -79,11 +79,12 @@ func TestLoggingEndpoint(t *testing.T) {
 	golden.Check(t, "testdata/logging-changed.txt",
 		w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
 	if level.Level() != -4 {
-		t.Errorf("with one logger at debug the level is %v", level.Level())
+		t.Errorf("level with one logger at debug = with one logger at debug the level is %v, want DEBUG", level.Level())
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/logging?level=critical")
 	if level.Level() != 12 {
-		t.Errorf("with all loggers at critical the level is %v", level.Level())
+		t.Errorf("level with all loggers at critical = with all loggers at critical the level is %v, want 12",
+			level.Level())
 	}
 	if got := w.expectStatus(http.StatusOK, http.MethodPost,
 		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
@@ -99,7 +100,8 @@ func TestLoggingEndpoint(t *testing.T) {
 		}
 	}
 	if got := w.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
-		t.Errorf("a request that was refused changed rbac to %s", got)
+		t.Errorf("level of rbac after a rejected request = a request that was refused changed rbac to %s, want "+
+			"critical", got)
 	}
 }
 
@@ -223,7 +225,7 @@ func TestMutatingEndpoints(t *testing.T) {
 			cross := w.doWithHeader(http.MethodPost, w.adminServer.AdminAddr(), p.path,
 				http.Header{"Sec-Fetch-Site": {"cross-site"}})
 			if cross.status != http.StatusForbidden {
-				t.Errorf("another site's page may POST %s: %d", p.path, cross.status)
+				t.Errorf("cross-site POST %s = %d, want 403", p.path, cross.status)
 			}
 		}
 	}

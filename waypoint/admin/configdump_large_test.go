@@ -74,7 +74,7 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 		t.Errorf("from byte %d on:\n%.300s\nwant\n%.300s", at, got[max(at-100, 0):], want[max(at-100, 0):])
 	}
 	if strings.Contains(got.String(), key) || !strings.Contains(got.String(), redactedText) {
-		t.Error("the key is in the dump")
+		t.Error("the dump contains the key or lacks the redaction marker, want the key redacted")
 	}
 }
 

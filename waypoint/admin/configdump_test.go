@@ -86,7 +86,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	if active, warming := clusters.GetDynamicActiveClusters(),
 		clusters.GetDynamicWarmingClusters(); len(active) != len(w.sentResources[xdsclient.TypeCluster])-1 ||
 		len(warming) != 1 {
-		t.Errorf("%d active clusters, warming are %v", len(active), warming)
+		t.Errorf("the dump has %d active clusters and the warming %v, want all but one active", len(active), warming)
 	} else {
 		echoed(xdsclient.TypeCluster, "cold", warming[0].GetCluster())
 	}
@@ -97,7 +97,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		}
 		echoed(xdsclient.TypeCluster, m.(interface{ GetName() string }).GetName(), c.GetCluster())
 		if c.GetLastUpdated() == nil {
-			t.Error("no last_updated")
+			t.Error("the dumped cluster lacks last_updated")
 		}
 	}
 
@@ -112,7 +112,8 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		case rejectedListenerName:
 			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") ||
 				l.GetErrorState().GetFailedConfiguration() == nil {
-				t.Errorf("the rejected listener is dumped as %v", l)
+				t.Errorf("dump of the rejected listener = the rejected listener is dumped as %v, want only an error "+
+					"state with its config", l)
 			}
 		case "odd": // istioctl also drops the unknown content
 			if l.GetActiveState() == nil {
@@ -175,7 +176,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 		}
 	}
 	if !found {
-		t.Error("no listener at 15008")
+		t.Error("the dump has no listener on port 15008")
 	}
 }
 
@@ -211,7 +212,7 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	}
 	sections := parseConfigDump(t, body)
 	if len(sections) != 1 {
-		t.Errorf("the mask fits secrets alone: %v", sections)
+		t.Errorf("sections = the mask fits secrets alone: %v, want only the secrets", sections)
 	}
 	secrets := decodeDumpSection(t, sections, &adminv3.SecretsConfigDump{})
 	got := map[string]*tlsv3.Secret{}

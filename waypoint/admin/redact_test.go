@@ -70,7 +70,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 			}
 		}
 		if !proto.Equal(original, before) {
-			t.Errorf("%s: the resource itself was changed", name)
+			t.Errorf("%s: the resource itself was changed: redaction modified the original resource, want a copy", name)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
 	a := testutil.Any(clusterWithTransportSocket(testutil.Any(&tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redactResource(a) != a {
-		t.Error("a resource without secrets was encoded anew")
+		t.Error("redactResource() copied a resource without secrets, want the same pointer")
 	}
 }
 

@@ -43,19 +43,19 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 				}),
 			} {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
-					t.Fatalf("%s has no secret to hide", fd.FullName())
+					t.Fatalf("the test message for %s has no secret to hide contains no secret", fd.FullName())
 				}
 				// JSON encodes bytes as base64.
 				if got := redactResource(a).GetValue(); bytes.Contains(got, hidden) ||
 					bytes.Contains(got, []byte("aGlkZGVu")) {
-					t.Errorf("%s is dumped, as %s: %q", fd.FullName(), form, got)
+					t.Errorf("%s as %s: dump = %q, want the secret redacted", fd.FullName(), form, got)
 				}
 			}
 		}
 		return true
 	})
 	if tried < 10 {
-		t.Errorf("only %d sensitive fields are linked", tried)
+		t.Errorf("found only %d sensitive fields are linked sensitive fields, want at least 10", tried)
 	}
 }
 

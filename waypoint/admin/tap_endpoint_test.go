@@ -39,7 +39,7 @@ func TestTapWatcherLimit(t *testing.T) {
 		for range tap.MaxWatchers {
 			status, stop := watch()
 			if status != http.StatusOK {
-				t.Fatalf("%d watchers, and the next gets %d", len(leave), status)
+				t.Fatalf("status after %d watchers = %d, want 200", len(leave), status)
 			}
 			leave = append(leave, stop)
 		}

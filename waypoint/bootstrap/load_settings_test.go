@@ -157,7 +157,7 @@ func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	}
 	for name := range proxyConfigFieldSupport {
 		if !known[name] {
-			t.Errorf("%s is no field of ProxyConfig", name)
+			t.Errorf("%s is no field of ProxyConfig is not a field of ProxyConfig", name)
 		}
 	}
 }
@@ -333,7 +333,7 @@ func TestWasmFetchSettings(t *testing.T) {
 		return strings.Contains(r.Setting, "BLOCKED_CIDRS")
 	})
 	if got := fmt.Sprint(b.WasmBlockedRanges); got != "[10.0.0.0/8 fd00::/8]" || !reported {
-		t.Errorf("got ranges %s and reports %v", got, b.UnsupportedSettings)
+		t.Errorf("got ranges %s and reports %v, want the two valid ranges and a report", got, b.UnsupportedSettings)
 	}
 	if got := loadWithEnv(t, "ISTIO_WASM_MAX_BINARY_SIZE_BYTES=1000").WasmMaxBytes; got != 1000 {
 		t.Errorf("got size limit %d, want 1000", got)

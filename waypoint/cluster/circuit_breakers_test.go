@@ -22,7 +22,7 @@ func TestMaxRequests(t *testing.T) {
 	})
 	a, b := c.Hosts()[0], c.Hosts()[1]
 	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
-		t.Error("not two of three")
+		t.Error("TryBeginRequest() did not admit exactly two of three requests")
 	}
 	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlightCount() != 1 {
 		t.Errorf("got %d overflows and %d active requests, want 1 and 2",
@@ -40,7 +40,7 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 	})
 	h := c.Hosts()[0]
 	if !h.TryBeginTCPSession() || h.TryBeginTCPSession() || c.Stats.TCPSessionOverflows.Load() != 1 {
-		t.Error("not one of two")
+		t.Error("TryBeginTCPSession() did not admit exactly one of two sessions and count one overflow")
 	}
 	h.EndTCPSession()
 	if h.InFlightCount() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
@@ -56,7 +56,7 @@ func TestMaxRetries(t *testing.T) {
 	})
 	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
 		c.Stats.RetryOverflows.Load() != 1 {
-		t.Error("not one of two")
+		t.Error("TryBeginRetry() did not admit exactly one of two retries and count one overflow")
 	}
 	c.EndRetry()
 	if !c.TryBeginRetry() {
@@ -207,12 +207,13 @@ func TestMaxPendingRequests(t *testing.T) {
 	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 		nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
 		c.Stats.RequestOverflows.Load() != 1 {
-		t.Errorf("a second one that waits: %v", err)
+		t.Errorf("second pending AcquireStream() = a second one that waits: %v, want a counted "+
+			"ErrCircuitBreakerOverflow", err)
 	}
 	gone := errors.New("the client has gone")
 	cancel(gone)
 	if err := <-waiting; !errors.Is(err, gone) {
-		t.Errorf("the one that waited: %v", err)
+		t.Errorf("pending AcquireStream() = the one that waited: %v, want %v", err, gone)
 	}
 	l.Release()
 	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
@@ -274,7 +275,7 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 				t.Fatal("timed out waiting for a request, want it sent on a new connection")
 			}
 			if n := c.Stats.ConnectionsTotal.Load(); n != requests/2 {
-				t.Errorf("%d connections for %d requests", n, requests)
+				t.Errorf("got %d connections for %d requests, want %v", n, requests, requests/2)
 			}
 		})
 	}

@@ -55,7 +55,8 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 			}
 			if h.Stats.ConnectFail.Load() != 1 || f.cluster.Stats.ConnectFailures.Load() != 1 ||
 				h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
-				f.t.Errorf("%s: %d failures are counted", c.want, h.Stats.ConnectFail.Load())
+				f.t.Errorf("%s: ConnectFail = %d, want one failure and no connection",
+					c.want, h.Stats.ConnectFail.Load())
 			}
 			f.checkConnectionStates(h, c.left...)
 		})
@@ -147,7 +148,7 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 		}
 	}
 	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.ConnPoolKeyForTCP(client, client) != nil {
-		t.Error("a session is bound without a reason")
+		t.Error("ConnPoolKeyForTCP() without per-client options returned a key, want nil")
 	}
 }
 
@@ -170,7 +171,7 @@ func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 		{through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
 		if other, ok := seen[computeConnPoolKey(hops)]; ok {
-			t.Errorf("ways %d and %d are one", other, i)
+			t.Errorf("hop lists %d and %d have the same pool key, want distinct keys", other, i)
 		}
 		seen[computeConnPoolKey(hops)] = i
 	}
@@ -198,7 +199,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 				f.t.Fatalf("lease() = %v with %d in flight, want one counted request", err, h.InFlightCount())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("beyond max_requests: %v", err)
+				f.t.Errorf("lease() over max_requests = beyond max_requests: %v, want ErrCircuitBreakerOverflow", err)
 			}
 			if got := sendRequestAndReleaseStream(&l, "/"); got != "1" {
 				f.t.Errorf(`response = %q, want "1"`, got)
@@ -210,7 +211,8 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(0, true)
 		if _, err := lease(f, time.Second); err == nil || h.InFlightCount() != 0 || !h.Ejected() {
-			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.InFlightCount(), h.Ejected())
+			f.t.Errorf("lease() to a refusing host = refused: %v, %d active, ejected %v, want an error, none active "+
+				"and an ejection", err, h.InFlightCount(), h.Ejected())
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
 			f.t.Errorf("lease() without endpoints = without endpoints: %v, want ErrNoHealthyHost", err)
@@ -222,7 +224,8 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
 			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlightCount() != 0 || h.Ejected() {
-				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.InFlightCount(), h.Ejected())
+				f.t.Errorf("lease() with a short timeout = in a hurry: %v, %d active, ejected %v, want an error, "+
+					"none active and no ejection", err, h.InFlightCount(), h.Ejected())
 			}
 		}
 		time.Sleep(time.Second)
@@ -245,7 +248,8 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		time.AfterFunc(time.Millisecond, cancel)
 		_, err := f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
 		if time.Sleep(time.Second); err == nil || h.Ejected() || h.Stats.ConnectTotal.Load() != 0 {
-			f.t.Errorf("given up: %v, ejected %v, %d connections", err, h.Ejected(), h.Stats.ConnectTotal.Load())
+			f.t.Errorf("canceled AcquireUpstreamStream() = given up: %v, ejected %v, %d connections, want an error, "+
+				"no ejection and no connection", err, h.Ejected(), h.Stats.ConnectTotal.Load())
 		}
 	})
 }
@@ -286,7 +290,8 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 				start := time.Now()
 				if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
 					time.Since(start) > 0 {
-					t.Errorf("%s to who is known to be silent: %v after %v", name, err, time.Since(start))
+					t.Errorf("%s: Connect() to an unreachable host = %v after %v, want ErrHostUnreachable at once",
+						name, err, time.Since(start))
 				}
 			})
 	}
@@ -330,7 +335,7 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 		defer cancel()
 		_, err := h.AcquireStream(ctx, message.HTTP11, nil)
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
-			f.t.Errorf("when its time is over: %v", err)
+			f.t.Errorf("error after the timeout = when its time is over: %v, want a ConnectError with TimedOut", err)
 		}
 	})
 }
@@ -394,14 +399,15 @@ func TestHostAndClusterCounters(t *testing.T) {
 		CircuitBreakers: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}},
 	})
 	if c.TryBeginRetry() {
-		t.Error("a retry without any request")
+		t.Error("TryBeginRetry() without active requests = true, want false")
 	}
 	c.Stats.RequestsActive.Add(60)
 	c.Stats.PendingRequestsActive.Add(40)
 	for c.TryBeginRetry() {
 	}
 	if n := c.Stats.RetriesActive.Load(); n != 100 {
-		t.Errorf("%d retries for 60 requests and 40 that wait", n)
+		t.Errorf("RetriesActive with 60 active and 40 pending requests = %d retries for 60 requests and 40 that "+
+			"wait, want 100", n)
 	}
 }
 

@@ -47,7 +47,7 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 	if got := c.ConnPoolKeyForTCP(netip.AddrPort{},
 		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
 		got.ExpectedServerNames[0] != "db.example.com" {
-		t.Errorf("a TCP session: %+v", got)
+		t.Errorf("TLS options of a TCP session = a TCP session: %+v, want db.example.com as SNI and expected name", got)
 	}
 	if _, plain := newSingleCluster(t,
 		&compiled.Cluster{}); plain.ConnPoolKeyForRequest(&message.Head{Authority: "a"},
@@ -96,7 +96,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 					t.Errorf("version %v: SNI for authority %s = %s, want the authority", version, name, sni)
 				}
 				if made[name] != "" && made[name] != conn {
-					t.Errorf("version %v: %s has got another connection", version, name)
+					t.Errorf("version %v: %s used a second connection, want the first reused", version, name)
 				}
 				made[name] = conn
 			}

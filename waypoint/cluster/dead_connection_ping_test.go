@@ -91,7 +91,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 			t.Errorf("%d connections, want 2", len(n.conns))
 		}
 		if took := (<-ended).Sub(start); took < 20*time.Second || took > 25*time.Second {
-			t.Errorf("the old connection was closed after %v", took)
+			t.Errorf("the old connection was closed after %v, want 20s to 25s", took)
 		}
 	})
 }

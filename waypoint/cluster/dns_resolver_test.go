@@ -218,7 +218,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 		}
 	}
 	if got := dial("does not"); got != "192.0.2.1:80" {
-		t.Errorf("without respect_dns_ttl: %s", got)
+		t.Errorf("dial() without respect_dns_ttl = without respect_dns_ttl: %s, want 192.0.2.1:80", got)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		}
 		z.setAddrs("a.example", "192.0.2.2")
 		if waitForLookups(); !reaches("strict") {
-			t.Error("the name is back")
+			t.Error("the restored name is unreachable, want its endpoint back")
 		}
 	})
 }

@@ -100,13 +100,13 @@ func TestDNSCacheEviction(t *testing.T) {
 		want("a fourth", "[1 3 4]")
 		if e := hosts[4].Endpoint(); !hosts[2].closed || e.Hostname != "192.0.2.4" ||
 			e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
-			t.Errorf("the forgotten one is closed: %v; the new one is %+v", hosts[2].closed, e)
+			t.Errorf("evicted host closed = %v, new endpoint = %+v, want true and 192.0.2.4:443", hosts[2].closed, e)
 		}
 		for _, n := range []int{1, 3, 4} {
 			hosts[n].BeginRequest()
 		}
 		if e, ok := errors.AsType[*DNSNameError](use(5)); !ok || !e.IsDNSCacheOverflow {
-			t.Errorf("when all have requests: %v", e)
+			t.Errorf("error with every cached host busy = when all have requests: %v, want a DNS cache overflow", e)
 		}
 		hosts[1].EndRequest()
 		hosts[4].EndRequest()
@@ -279,7 +279,7 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 				_, err = l.Read(make([]byte, readSize))
 			}
 			if got := l.ttlRecorder.shortestTTL(); got != c.want {
-				t.Errorf("%s, in pieces of %d: %v", name, readSize, got)
+				t.Errorf("%s, in reads of %d bytes: shortestTTL() = %v, want %v", name, readSize, got, c.want)
 			}
 		}
 	}

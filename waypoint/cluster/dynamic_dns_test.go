@@ -155,13 +155,13 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 		}
 		z.setAddrs("a.example.com", "198.51.100.9")
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
-			t.Errorf("after its TTL: %s", got)
+			t.Errorf("dial() after the TTL = after its TTL: %s, want 198.51.100.9:80", got)
 		}
 		z.mu.Lock()
 		delete(z.addrsByName, "a.example.com")
 		z.mu.Unlock()
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
-			t.Errorf("when the server fails: %s", got)
+			t.Errorf("dial() during a DNS failure = when the server fails: %s, want the cached 198.51.100.9:80", got)
 		}
 		if got := dial("b.example.com"); got != "nowhere" {
 			t.Errorf(`dial(b.example.com) = %q, want "nowhere"`, got)
@@ -190,13 +190,13 @@ func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 		}
 	}
 	if n := len(c.snapshot.Load().dnsCache.entries); n > 3 {
-		t.Errorf("%d names are remembered", n)
+		t.Errorf("the cache has %d names are remembered names, want at most 3", n)
 	}
 	if h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); h != busy || err != nil {
 		t.Errorf("PickHost() for the name in use = %v, the name in use has gone: %v, want the cached host", h, err)
 	}
 	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "b.example.com"}); err != nil {
-		t.Errorf("a real name is locked out: %v", err)
+		t.Errorf("PickHost() for a real name failed: a real name is locked out: %v", err)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 		var ne *DNSNameError
 		if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
 			!ne.IsDNSCacheOverflow {
-			t.Errorf("the third one: %v", err)
+			t.Errorf("third PickHost() = the third one: %v, want a DNS cache overflow", err)
 		}
 		close(z.unblockLookups)
 		for range 2 {

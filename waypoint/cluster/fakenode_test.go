@@ -102,8 +102,8 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 			time.Sleep(time.Minute)
 			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingRequestsActive.Load() != 0 ||
 				f.cluster.activeDials.Load() != 0 {
-				t.Errorf("when all is over: %d connections, %d wait, %d connect", s.ConnectionsActive.Load(),
-					s.PendingRequestsActive.Load(), f.cluster.activeDials.Load())
+				t.Errorf("at the end of the test, %d connections, %d pending requests and %d dials remain, want none",
+					s.ConnectionsActive.Load(), s.PendingRequestsActive.Load(), f.cluster.activeDials.Load())
 			}
 		}()
 		do(f, first)
@@ -278,7 +278,7 @@ func (f *fakeKubernetesNode) checkConnectionStates(h *Host, want ...string) {
 		f.t.Errorf("connections %q, want %q", got, want)
 	}
 	if n, all := h.Stats.ConnectActive.Load(), f.cluster.Stats.ConnectionsActive.Load(); n != open || all != open {
-		f.t.Errorf("%d connections are open; the host counts %d, the cluster %d", open, n, all)
+		f.t.Errorf("the host counts %d connections and the cluster %d, want %d", n, all, open)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

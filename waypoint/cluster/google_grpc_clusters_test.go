@@ -50,7 +50,7 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		_, err := m.GoogleGRPCCluster("opa:9191", GoogleGRPCTarget{"opa", 9191}).PickHost(&PickContext{})
 		time.Sleep(time.Hour)
 		if n := lookups() - before; err == nil || n > 0 {
-			t.Errorf("after Close: %d look-ups, %v", n, err)
+			t.Errorf("after Close: got %d lookups and error %v, want none and an error", n, err)
 		}
 	})
 }

@@ -24,7 +24,7 @@ func TestConnectionsAreReused(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{withPeerInfo}},
 		func(f *fakeKubernetesNode, h *Host) {
 			if _, ok := h.TryAcquireStream(message.HTTP11, nil); ok || !h.LastConnected().IsZero() {
-				f.t.Error("a connection before the first request")
+				f.t.Error("the host has a connection before the first request, want none")
 			}
 			for i, fresh := range []bool{true, false, false} {
 				l := f.acquireUpstreamStream(h, nil)
@@ -43,9 +43,8 @@ func TestConnectionsAreReused(t *testing.T) {
 			f.checkConnectionStates(h, "open")
 			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
 				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConnCount() != 1 {
-				f.t.Errorf("connected at %v, %d times, over %d connections", h.LastConnected(),
-					h.Stats.ConnectTotal.Load(),
-					f.manager.TunnelConnCount())
+				f.t.Errorf("connected at %v, %d times over %d connections, want once at the start",
+					h.LastConnected(), h.Stats.ConnectTotal.Load(), f.manager.TunnelConnCount())
 			}
 		})
 }
@@ -127,7 +126,7 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 			if want := idle == maxIdleTimeoutForFastSweep ||
 				idle == 1; f.manager.shortIdleTimeoutClusters[f.cluster] != want ||
 				len(f.manager.shortIdleTimeoutClusters) > 0 != want {
-				f.t.Errorf("idle timeout %v: looked at each second: %v", idle, !want)
+				f.t.Errorf("idle timeout %v: checked every second = %v, want %v", idle, !want, want)
 			}
 		}
 		f.manager.Update(&compiled.Config{})
@@ -198,7 +197,8 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
 					!busy.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
-					f.t.Errorf("the request that was under way: %s", got)
+					f.t.Errorf(`response of the request in flight = the request that was under way: %s, want "1" on `+
+						"a still valid connection", got)
 				}
 				if c.kept {
 					f.checkConnectionStates(h, "open", "open")
@@ -216,7 +216,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 					f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
 					time.Sleep(time.Minute)
 					if n := h.Stats.ConnectActive.Load(); n != 1 {
-						f.t.Errorf("%d connections of HTTP/2", n)
+						f.t.Errorf("got %d connections of HTTP/2 HTTP/2 connections, want 1", n)
 					}
 				})
 		})
@@ -238,7 +238,7 @@ func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if to := f.tunnels[1].connectRequest.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
-			f.t.Errorf("to %s, with %d connections", to, h.Stats.ConnectActive.Load())
+			f.t.Errorf("CONNECT to %s with %d connections, want new:80 and 1", to, h.Stats.ConnectActive.Load())
 		}
 	})
 }
@@ -296,8 +296,8 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				if gen.SatisfiesCurrentTLSConfig() != c.holds ||
 					!now.CurrentConnSettingsVersion().SatisfiesCurrentTLSConfig() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
-					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c,
-						gen.SatisfiesCurrentTLSConfig(), old.closed)
+					f.t.Errorf("%s, %+v: stream still valid = %v, old host closed = %v, want %v and %v",
+						kind, c, gen.SatisfiesCurrentTLSConfig(), old.closed, c.holds, kind != "listed")
 				}
 			})
 		}
@@ -428,7 +428,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			f.checkConnectionStates(h, "closed at 0s", "open")
 			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("when the only one is busy: %v", err)
+				f.t.Errorf("AcquireStream() with the only connection busy = when the only one is busy: %v, want "+
+					"ErrCircuitBreakerOverflow", err)
 			}
 			busy.Release()
 		})
@@ -445,7 +446,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			synctest.Wait()
 			if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConnsPerHost ||
 				f.tunnels[99].closeDescription == "" {
-				f.t.Errorf("%d connections; the idle one: %q", n, f.tunnels[99].closeDescription)
+				f.t.Errorf("got %d connections and idle connection state %q, want %v and closed",
+					n, f.tunnels[99].closeDescription, maxIdleDedicatedConnsPerHost)
 			}
 		})
 }
@@ -470,7 +472,8 @@ func TestUpstreamHTTPVersion(t *testing.T) {
 			for i, client := range []message.Version{one, two} {
 				l, err := h.AcquireStream(context.Background(), client, nil)
 				if err != nil || l.Stream.Version() != want[i] || l.PeerInfo() != nil {
-					f.t.Fatalf("protocol %d for a client of %v: %+v, %v", protocol, client, l, err)
+					f.t.Fatalf("protocol %d with a %v client: AcquireStream() = %+v, %v, want %v",
+						protocol, client, l, err, want[i])
 				}
 				sendRequestAndReleaseStream(&l, "/")
 			}

@@ -68,7 +68,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LBConfig{Policy: p}})
 		for k, s := range measurePickDistribution(t, c, 9000) {
 			if !approxEqual(s, 1.0/3) {
-				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
+				t.Errorf("policy %d with equal weights: share of %s = %.2f, want a third", p, k, s)
 			}
 		}
 		heavy := 0.5
@@ -95,7 +95,7 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 	}
 	// Picked only if both choices select it.
 	if s := measurePickDistribution(t, c, 4000); !approxEqual(s[busy.EndpointKey], 0.25) {
-		t.Errorf("the busy one gets %.2f", s[busy.EndpointKey])
+		t.Errorf("share of the busy host = the busy one gets %.2f, want 0.25", s[busy.EndpointKey])
 	}
 }
 
@@ -107,7 +107,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 		},
 	})
 	if s := measurePickDistribution(t, c, 100); s["10.0.0.1:80"] < 0.999 {
-		t.Errorf("an unhealthy endpoint was picked: %v", s)
+		t.Errorf("shares = an unhealthy endpoint was picked: %v, want only the healthy endpoint", s)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
@@ -151,7 +151,8 @@ func TestRetrySkipsPreviouslyTriedHosts(t *testing.T) {
 		}
 	}
 	if same > 60 { // the probability is 2^-6
-		t.Errorf("the host of the attempt before was picked again %d times of 1000", same)
+		t.Errorf("the previous host was picked the host of the attempt before was picked again %d times of 1000 "+
+			"times in 1000 retries, want at most 60", same)
 	}
 }
 
@@ -194,7 +195,7 @@ func TestOriginalDestination(t *testing.T) {
 		t.Errorf("PickHost() = %v, then %v, want the same host at 10.244.0.7:15008", h1.Endpoint(), h2.Endpoint())
 	}
 	if _, err := c.PickHost(&PickContext{}); err == nil {
-		t.Error("no destination, and yet a host")
+		t.Error("PickHost() without an original destination succeeded, want an error")
 	}
 }
 
@@ -237,7 +238,7 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 // about three connections of 100 streams, not one connection each.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
 	if n := countConnsOpenedUnderLoad(t, noCircuitBreakerLimit); n < 3 || n > 5 {
-		t.Errorf("%d connections for 250 streams", n)
+		t.Errorf("got %d connections for 250 streams, want 3 to 5", n)
 	}
 }
 
@@ -297,7 +298,7 @@ func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250,
 		100*int64(limit)); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Errorf("only %d requests have a stream", placed.Load())
+			t.Errorf("timed out with only %d requests have a stream requests on a stream", placed.Load())
 			break
 		}
 	}

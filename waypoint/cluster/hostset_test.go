@@ -44,7 +44,8 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 				last, row = h, 0
 			}
 			if row++; row > c.longest {
-				t.Errorf("%v: host %s has %d turns in a row", c.weights, h.EndpointKey, row)
+				t.Errorf("weights %v: host %s was picked %d times in a row, want at most %v",
+					c.weights, h.EndpointKey, row, c.longest)
 			}
 		}
 		for i, h := range g.hosts {

@@ -42,7 +42,7 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 			f.manager.TunnelConnCount(), made, open, pooled)
 	}
 	if f.manager.hboneConnPool.mu.Lock(); pooled == 0 && len(f.manager.hboneConnPool.connGroupsByPoolKey) > 0 {
-		f.t.Error("a group without connections is remembered")
+		f.t.Error("the pool keeps a group without connections, want it removed")
 	}
 	f.manager.hboneConnPool.mu.Unlock()
 }
@@ -62,7 +62,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 			f.checkHBONEConnCounts(2, 0, 0)
 			if _, err := f.cluster.manager.dialThroughTLSAndTunnels(context.Background(), podEndpoint(1).Hops,
 				dialParams{}); err == nil {
-				f.t.Error("a tunnel after the end")
+				f.t.Error("dialing after Close succeeded, want an error")
 			}
 			f.checkHBONEConnCounts(2, 0, 0)
 		})
@@ -170,7 +170,8 @@ func TestCallersShareAPendingDial(t *testing.T) {
 				}
 			}
 			if concurrent != c.concurrent || count() != c.total || failed != c.failures {
-				f.t.Errorf("%+v: %d dial at once, %d in all, %d fail", c, concurrent, count(), failed)
+				f.t.Errorf("got %d concurrent dials, %d in total and %d failures, want %+v",
+					concurrent, count(), failed, c)
 			}
 		})
 	}
@@ -182,7 +183,8 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		defer cancel()
 		_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{})
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
-			f.t.Errorf("one who cannot wait: %v", err)
+			f.t.Errorf("error for a caller with a short deadline = one who cannot wait: %v, want a ConnectError with "+
+				"TimedOut", err)
 		}
 		time.Sleep(time.Second)
 		f.checkHBONEConnCounts(0, 0, 0)
@@ -227,7 +229,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 					"asked connections await a ping, want none and 1", len(p.connsAwaitingPingAck))
 			}
 			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsUnresponsiveToPing(key) {
-				f.t.Error("silent before a second")
+				f.t.Error("the group is unresponsive in less than a second, want a full second")
 			}
 			if advanceTicks(1); p.allConnsUnresponsiveToPing(key) == responds {
 				f.t.Errorf("allConnsUnresponsiveToPing() = %v, want %v", responds, !responds)

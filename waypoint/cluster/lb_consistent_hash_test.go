@@ -54,7 +54,7 @@ func TestConsistentHashing(t *testing.T) {
 			}
 			for _, h := range c.Hosts() {
 				if s := shares[h.EndpointKey]; s < 0.1 || s > 0.3 {
-					t.Errorf("%s gets %.2f of the hashes", h.EndpointKey, s)
+					t.Errorf("share of %s = %.2f, want 0.1 to 0.3", h.EndpointKey, s)
 				}
 			}
 			m.Update(&compiled.Config{
@@ -117,7 +117,7 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 			t.Errorf("%s: %d of 200 retries picked the same host, want at most 4", name, stuck)
 		}
 		if s := measurePickDistribution(t, c, 400); len(s) != 4 {
-			t.Errorf("%s: without a hash only %v", name, s)
+			t.Errorf("%s: picks without a hash = %v, want all four hosts", name, s)
 		}
 	}
 }
@@ -134,19 +134,19 @@ func TestHashRingLookup(t *testing.T) {
 	}
 	for i := 1; i < len(r); i++ {
 		if r[i-1].hash > r[i].hash {
-			t.Error("the ring is not in order")
+			t.Error("the ring is not sorted by hash")
 		}
 	}
 	for i, p := range r {
 		if got := r.hostFor(p.hash, 0); got != p.host {
-			t.Errorf("point %d itself leads to %s", i, got.EndpointKey)
+			t.Errorf("hostFor() at point %d = %s, want that point's host", i, got.EndpointKey)
 		}
 		if got := r.hostFor(p.hash+1, 0); got != r[(i+1)%4].host {
 			t.Errorf("hostFor() just after point %d = %s, want the next point's host", i, got.EndpointKey)
 		}
 	}
 	if got := maglevTableSize(10); got != 11 {
-		t.Errorf("a table of %d places", got)
+		t.Errorf("maglevTableSize(10) = a table of %d places, want 11", got)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestLocalityWeights(t *testing.T) {
 			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
 		s := measurePickDistribution(t, c, 12000)
 		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
-			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
+			t.Errorf("policy %d with weights 25 and 75: shares = %v, want 0.75 for the second locality", policy, s)
 		}
 	}
 	// Half of b is down, so it keeps 1.4 × 0.5 of its weight.
@@ -176,7 +176,7 @@ func TestLocalityWeights(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
-		t.Errorf("half of b is down: %v", s)
+		t.Errorf("shares with half of locality b down = half of b is down: %v, want 0.7/1.7 for b", s)
 	}
 	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{

@@ -136,12 +136,12 @@ func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 			t.Fatal(err)
 		}
 		if before, ok := last[h]; ok && i-before > 9 {
-			t.Fatalf("pick %d: %s has waited for %d", i, h.EndpointKey, i-before)
+			t.Fatalf("pick %d: %s was skipped for %d picks, want at most 9", i, h.EndpointKey, i-before)
 		}
 		last[h] = i
 	}
 	if n := testing.AllocsPerRun(1000, func() { _, _ = c.PickHost(&PickContext{}) }); n > 0 {
-		t.Errorf("%v allocations per pick", n)
+		t.Errorf("got %v allocations per pick, want 0", n)
 	}
 }
 

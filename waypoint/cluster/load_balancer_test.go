@@ -140,7 +140,7 @@ func TestLeastRequestByWeight(t *testing.T) {
 		cluster.Hosts()[1].inFlightCount.Store(int64(c.active))
 		got := float64(strings.Count(pickHostsNTimes(cluster, 400, PickContext{}), "2")) / 400
 		if math.Abs(got-c.want) > 0.01 {
-			t.Errorf("%+v: the second host got %v", c, got)
+			t.Errorf("%+v: share of the second host = %v, want %v", c, got, c.want)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestLocalityTrafficShares(t *testing.T) {
 		got += fmt.Sprintf("%s %.0f/24, ", p.host.EndpointKey, p.fraction*24)
 	}
 	if got != "10.0.0.1:80 1/24, 10.0.0.2:80 3/24, 10.0.0.3:80 8/24, 10.0.0.5:80 12/24, " {
-		t.Errorf("in a table: %s", got)
+		t.Errorf("table weights = in a table: %s, want 1, 3, 8 and 12 of 24", got)
 	}
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
@@ -225,7 +225,8 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 		}
 		for attempt := 1; attempt < 4; attempt++ {
 			if m.hostFor(0, attempt) != m[(math.MaxUint64-uint64(attempt)+1)%c.size] {
-				t.Errorf("a table of %d, attempt %d: %s", c.size, attempt, m.hostFor(0, attempt).EndpointKey)
+				t.Errorf("table size %d, attempt %d: hostFor() = %s, want Envoy's choice",
+					c.size, attempt, m.hostFor(0, attempt).EndpointKey)
 			}
 		}
 	}
@@ -239,16 +240,16 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	// Whole entries for the smallest share.
 	for size, want := range map[uint64]int{0: 4, 4: 4, 5: 8} {
 		if n := len(newHashRing(hosts(0.25, 0.75), size)); n != want {
-			t.Errorf("a ring of at least %d has %d points", size, n)
+			t.Errorf("newHashRing() with minimum %d has %d points, want %v", size, n, want)
 		}
 	}
 	if len(newHashRing(hosts(1), 0)) != 1 || newHashRing(nil, 4).hostFor(0, 0) != nil ||
 		newMaglevTable(nil, 7).hostFor(0, 0) != nil {
-		t.Error("tables of one host, or of none")
+		t.Error("want a ring of one point for one host, and no host from empty tables")
 	}
 	for size, want := range map[uint64]uint64{0: 65537, 1: 65537, 2: 2, 8: 11, 1 << 40: maxMaglevSize} {
 		if got := maglevTableSize(size); got != want {
-			t.Errorf("a table of %d has %d places", size, got)
+			t.Errorf("maglevTableSize(%d) = %d, want %v", size, got, want)
 		}
 	}
 }
@@ -305,7 +306,7 @@ func TestEjectionLifecycle(t *testing.T) {
 		}
 		if first, again := fail(a), fail(a); !first || !again || fail(b) || c.Stats.Ejections.Load() != 1 ||
 			c.Stats.EjectionsOverflow.Load() != 1 {
-			t.Error("not one of four, once")
+			t.Error("want exactly one of four hosts ejected once, and one overflow")
 		}
 		if m.Update(fourHostConfig(o)); fail(b) {
 			t.Error("a host was ejected over the limit after a push, want the limit kept")
@@ -316,7 +317,7 @@ func TestEjectionLifecycle(t *testing.T) {
 			t.Errorf("ejection lasted it is out for %v, want 30s and then traffic again", d)
 		}
 		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
-			t.Error("failures from before count")
+			t.Error("failures before the ejection were counted again, want a fresh count")
 		}
 		var lasts []time.Duration
 		for _, pause := range []time.Duration{0, 0, 0, 20 * time.Second, 30 * time.Second} {
@@ -342,7 +343,7 @@ func TestEjectionLifecycle(t *testing.T) {
 			t.Error("removed hosts count toward the ejection limit, want only current hosts")
 		}
 		if m.Close(); c.outlierCheckPending.Load() {
-			t.Error("reviews go on after the end")
+			t.Error("an outlier check is pending after Close, want none")
 		}
 	})
 }
@@ -361,7 +362,7 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 			}
 		}
 		if h.ReportResponse(504); !h.Ejected() {
-			t.Error("not ejected after two")
+			t.Error("Ejected() after two gateway errors = false, want true")
 		}
 	})
 }
@@ -424,8 +425,8 @@ func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
 			if synctest.Wait(); before != largeClusterSize-i ||
 				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 ||
 				c.pendingEjections.Load() != 0 {
-				t.Errorf("wave %d: %d are healthy, then %d", i, before,
-					c.snapshot.Load().priorityLevels[0].healthyHostCount)
+				t.Errorf("wave %d: healthy hosts = %d, then %d, want %v and one fewer",
+					i, before, c.snapshot.Load().priorityLevels[0].healthyHostCount, largeClusterSize-i)
 			}
 		}
 	})

@@ -25,7 +25,8 @@ func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 				reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 				got, err := c.PickHost(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
 				if err != nil || got.Ejected() {
-					t.Fatalf("policy %d, %d are out: picked %v, %v", policy, i+1, got, err)
+					t.Fatalf("policy %d with %d ejected: PickHost() = %v, %v, want a host that is not ejected",
+						policy, i+1, got, err)
 				}
 			}
 			served := map[string]float64{}

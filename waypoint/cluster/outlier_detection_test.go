@@ -172,7 +172,7 @@ func TestEjectionTimeGrows(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if got := ejectedFor(); got > 41*time.Second {
-			t.Errorf("after a good minute: %v", got)
+			t.Errorf("ejection time after a healthy minute = after a good minute: %v, want at most 41s", got)
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestMaxEjectionPercent(t *testing.T) {
 			}
 		}
 		if n != 2 || c.Stats.Ejections.Load() != 2 || c.Stats.EjectionsOverflow.Load() != 2 {
-			t.Errorf("%d of four ejected, at most half may be", n)
+			t.Errorf("ejected %d of four ejected, at most half may be of four hosts, want 2", n)
 		}
 	})
 }
@@ -205,11 +205,11 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		}
 		reportOutcomes(other, OutcomeServerError)
 		if !other.Ejected() {
-			t.Error("the push forgot what had failed")
+			t.Error("the push reset the failure count, want the host ejected")
 		}
 		m.Update(fourHostConfig(nil))
 		if h.Ejected() || measurePickDistribution(t, c, 200)[h.EndpointKey] == 0 {
-			t.Error("ejected without outlier detection")
+			t.Error("the host is ejected without outlier detection, want it in use")
 		}
 		time.Sleep(time.Hour) // let the pending timer fire
 	})

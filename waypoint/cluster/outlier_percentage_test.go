@@ -66,7 +66,8 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 				t.Errorf("%s: it never comes back: the host is still ejected, want it returned", tt.name)
 			}
 			if c.outlierCheckPending.Load() {
-				t.Errorf("%s: hosts without requests are looked at", tt.name)
+				t.Errorf("%s: hosts without requests are looked at: an outlier check is pending without requests, "+
+					"want none", tt.name)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ func TestRetryAvoidsExcludedPriorities(t *testing.T) {
 	}{{0, 0}, {1 << 0, 1}, {1 << 1, 0}, {1<<0 | 1<<1, 0}, {1 << 2, 0}} {
 		for _, draw := range []float64{0, 0.5, 0.99} {
 			if got := v.choosePriority(draw, c.skip); got != &v.priorityLevels[c.want] {
-				t.Errorf("without %b: not priority %d", c.skip, c.want)
+				t.Errorf("choosePriority() without %b chose another level, want priority %d", c.skip, c.want)
 			}
 		}
 	}

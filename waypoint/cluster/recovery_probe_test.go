@@ -132,7 +132,8 @@ func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 			defer cancel()
 			_, _ = w.hostUnderTest.Connect(ctx, nil)
 			if got := w.advanceUntilLivenessState(Unreachable); (got < time.Minute) != ours {
-				t.Errorf("the cluster's timeout: %v; silent after %v", ours, got)
+				t.Errorf("cluster's own timeout = %v: waited %v for the state, want unreachable only if true",
+					ours, got)
 			}
 		})
 	}
@@ -151,23 +152,24 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
 				!strings.Contains(log,
 					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
-				t.Errorf("dialled at %s; the log has %s", dialed, log)
+				t.Errorf("dial times = %s with log %s, want a backoff up to 8s and the outage logged", dialed, log)
 			}
 			w.setDialResult(0, back)
 			took := w.advanceUntilLivenessState(Responsive)
 			if _, log = w.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
 				w.hostUnderTest.IsExcludedFromLoadBalancing() ||
 				!strings.Contains(log, "is responding again") {
-				t.Errorf("back after %v; the log has %s", took, log)
+				t.Errorf("recovered after %v with log %s, want 6.5s and the recovery logged", took, log)
 			}
 			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.livenessCheckRegistered.Load() {
-				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(),
-					w.livenessCheckRegistered.Load())
+				t.Errorf("got %d connections with checks registered = %v, want 0 and false",
+					w.Stats.ConnectionsActive.Load(), w.livenessCheckRegistered.Load())
 			}
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if took := w.advanceUntilLivenessState(Unreachable); took != livenessTickInterval {
-				t.Errorf("after the rounds had rested: silent after %v", took)
+				t.Errorf("unreachable after after the rounds had rested: silent after %v following an idle period, "+
+					"want %v", took, livenessTickInterval)
 			}
 		})
 	}
@@ -210,14 +212,16 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
 			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
+			t.Errorf("recovered after %v with a threshold of %d ticks, want 4.25s and %v",
+				took, w.slowDialThresholdTicks.Load(), 6*livenessTicksPerSecond)
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("second Connect() failed: then: %v", err)
 		}
 		w.healthyHost.BeginRequest()
 		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
-			t.Errorf("a minute later: patience for %d rounds", w.slowDialThresholdTicks.Load())
+			t.Errorf("threshold a minute later = a minute later: patience for %d rounds ticks, want %v",
+				w.slowDialThresholdTicks.Load(), 3*livenessTicksPerSecond)
 		}
 	})
 	// An interruption adds no grace.
@@ -228,7 +232,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		w.setDialResult(800*time.Millisecond, nil)
 		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
 			w.slowDialThresholdTicks.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.slowDialThresholdTicks.Load())
+			t.Errorf("recovered after %v with a threshold of %d ticks, want 3s and 0",
+				took, w.slowDialThresholdTicks.Load())
 		}
 	})
 }
@@ -258,7 +263,7 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 			}
 			w.hostUnderTest.RecordResponseForLivenessCheck()
 			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
-				t.Errorf("max_connections %d: back after %v", limit, took)
+				t.Errorf("max_connections %d: waited %v, want a prompt recovery = %v", limit, took, back)
 			}
 		})
 	}
@@ -272,7 +277,8 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 			w.setDialResult(time.Hour, nil)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s" {
-				t.Fatalf("dialled at %s: no probe is under way", dialed)
+				t.Fatalf(`dial times = dialled at %s: no probe is under way, want "0s 1.25s" with a probe in progress`,
+					dialed)
 			}
 			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
 				t.Error("TryBeginTCPSession() did not admit exactly one session, want one")

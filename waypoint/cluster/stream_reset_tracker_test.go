@@ -5,16 +5,16 @@ import "testing"
 func TestTrackerDetectsTooManyStreamResets(t *testing.T) {
 	var w rstStreamLimiter
 	if w.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 0) {
-		t.Error("as many as allowed")
+		t.Error("updateCountsAndCheckLimit() at the limit = true, want false")
 	}
 	if w.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 500) {
 		t.Error("the reset limit was reached despite completed streams, want them credited")
 	}
 	// As on the peer, earlier completions reduce the debt only to zero.
 	if w.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn, 500) {
-		t.Error("as many as allowed, again")
+		t.Error("updateCountsAndCheckLimit() at the limit = true, want false")
 	}
 	if !w.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn+1, 500) {
-		t.Error("one too many is not noticed")
+		t.Error("updateCountsAndCheckLimit() over the limit = false, want true")
 	}
 }

@@ -94,8 +94,8 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 							seed, name, variant, got)
 					case err != nil:
 					case len(got) < maxValidationErrors && formatErrors(got) != formatErrors(validateUncached(name, m)):
-						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant,
-							formatErrors(got), formatErrors(validateUncached(name, m)))
+						t.Errorf("seed %d, %s, %s checker: problems:\n%s\nwant those of the uncached validation:\n%s",
+							seed, name, variant, formatErrors(got), formatErrors(validateUncached(name, m)))
 					}
 					if len(got) > 0 {
 						bad++
@@ -105,7 +105,7 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 		}
 	}
 	if checked < all || bad < all/3 || bad > 4*checked-all/3 {
-		t.Errorf("%d resources, %d times bad: mutations are too many or too few", checked, bad)
+		t.Errorf("checked %d resources with %d invalid results, want a mix of valid and invalid", checked, bad)
 	}
 }
 
@@ -117,7 +117,8 @@ func TestValidationCacheIsBounded(t *testing.T) {
 	if len(c.recentValidConfigHashes)+len(c.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
 		c.isKnownValid(0) ||
 		!c.isKnownValid(3*maxValidationCacheEntries-1) || !c.isKnownValid(2*maxValidationCacheEntries) {
-		t.Errorf("%d and %d are remembered", len(c.recentValidConfigHashes), len(c.olderValidConfigHashes))
+		t.Errorf("the cache has %d and %d entries, want only the most recent, at most %v",
+			len(c.recentValidConfigHashes), len(c.olderValidConfigHashes), 2*maxValidationCacheEntries)
 	}
 }
 

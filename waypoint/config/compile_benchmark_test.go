@@ -52,7 +52,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 		// The name has the original's length, so the wire encoding stays valid.
 		other := fmt.Sprintf("hellow%04x.default.svc.cluster.local", i)
 		if len(other) != len(host) {
-			tb.Fatal("a name of another length")
+			tb.Fatalf("generated host %q differs in length from %q", other, host)
 		}
 		swap := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), host, other)) }
 		name := strings.ReplaceAll(helloworldClusterName, host, other)

@@ -77,6 +77,6 @@ func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 		!slices.Equal(got.UnappliedResources, want.UnappliedResources) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {
-		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)
+		t.Errorf("ReportConfigProblems() =\n%+v\nwant the problems in the full report:\n%+v", *got, want)
 	}
 }

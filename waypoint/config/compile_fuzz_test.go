@@ -88,7 +88,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 		}
 		ls := c.listeners[name]
 		if len(ls.chains) < len(raws) && ls.unresolvedTunnelListener == nil {
-			t.Errorf("listener %s: %d chains of %d", name, len(ls.chains), len(raws))
+			t.Errorf("listener %s has %d chains, want %d", name, len(ls.chains), len(raws))
 		}
 		for i, raw := range raws {
 			fc, err := decodeChain(raw)
@@ -144,8 +144,8 @@ func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {
-				t.Errorf("cluster %s, endpoint %s: refused %v with hops %v", c.Name, ep.DisplayName,
-					ep.ConfigErr, ep.Hops)
+				t.Errorf("cluster %s, endpoint %s: ConfigErr = %v with hops %v, want exactly one of them",
+					c.Name, ep.DisplayName, ep.ConfigErr, ep.Hops)
 			}
 		}
 		if c.InternalListener == nil || c.InternalListener.ConfigErr != nil {
@@ -158,10 +158,12 @@ func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {
 						continue
 					}
 					if ch.ConfigErr != nil && (ch.TCP != nil || ch.HTTP != nil && ch.HTTP.Routes != nil) {
-						t.Errorf("chain %q is refused and could serve", ch.Name)
+						t.Errorf("chain chain %q is refused and could serve has a ConfigErr and can serve, want it "+
+							"to fail closed", ch.Name)
 					}
 					if ch.ConfigErr == nil && ch.TCP == nil && ch.HTTP == nil {
-						t.Errorf("chain %q neither serves nor refuses", ch.Name)
+						t.Errorf("chain chain %q neither serves nor refuses has neither a ConfigErr nor a proxy, "+
+							"want one", ch.Name)
 					}
 				}
 			}

@@ -124,7 +124,8 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
 			}
 			if now.Version != before.Version+1 || dumpConfig(before) != was {
-				t.Errorf("%s: the Program before has changed, or has the same version", push.desc)
+				t.Errorf("%s: the Program before has changed, or has the same version: the previous config changed "+
+					"or the version did not advance by one", push.desc)
 			}
 			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
 				t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
@@ -166,18 +167,18 @@ func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 	delete(res.Endpoints, helloworldClusterName)
 	p, _ := c.Compile(res)
 	if p.Clusters[helloworldClusterName].Warm {
-		t.Error("warm without endpoints")
+		t.Error("the cluster is warm without endpoints, want it warming")
 	}
 	res.Endpoints[helloworldClusterName] = cla
 	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
 		len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
-		t.Error("not warm with endpoints")
+		t.Error("the cluster is not warm with two endpoints, want it warm")
 	}
 	// Sent instead of a removal.
 	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}}
 	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
 		len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
-		t.Error("an empty assignment is one")
+		t.Error("the cluster is not warm and empty after an empty assignment, want both")
 	}
 }
 
@@ -189,11 +190,11 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	delete(res.Listeners, "connect_originate")
 	p, _ := c.Compile(res)
 	if p.Clusters[helloworldClusterName] != nil || slices.Contains(c.EDSNames(), helloworldClusterName) {
-		t.Error("the cluster is still there")
+		t.Error("the removed cluster is still compiled or subscribed, want it gone")
 	}
 	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
 		nil || len(ep.Hops) > 0 {
-		t.Error("the endpoint still has a way")
+		t.Error("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 	}
 	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {
 		t.Error("Compile() of no resources kept clusters, listeners or secrets, want none")

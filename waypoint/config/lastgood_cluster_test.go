@@ -173,7 +173,8 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	}
 	p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {"connect_originate"}})
 	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
-		t.Errorf("before the secret is there, the tunnel needs %v", got)
+		t.Errorf("trusted roots before the secret arrived = before the secret is there, the tunnel needs %v, want "+
+			"the old ones", got)
 	}
 	available = true
 	if p = c.CompileIncrementally(res, ChangedResourceNames{}); !slices.Equal(trusts(p), []string{"new-root"}) {
@@ -245,7 +246,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
 		if time.Sleep(wait / 2); !c.NextWarmingDeadline().Equal(time.Now()) {
-			t.Errorf("the wait ends in %v", time.Until(c.NextWarmingDeadline()))
+			t.Errorf("the warming deadline is in the wait ends in %v, want it now", time.Until(c.NextWarmingDeadline()))
 		}
 		if p := c.CompileIncrementally(res,
 			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||

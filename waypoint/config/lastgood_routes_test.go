@@ -189,11 +189,12 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion ||
 					!b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
-					t.Errorf("the report has %+v", b)
+					t.Errorf("unapplied resources = the report has %+v, want the chain reported to istiod and "+
+						"failing closed", b)
 				}
 			}
 			if chains[other].HTTP.ServerName != "new" {
-				t.Error("another service is held back")
+				t.Error(`another Service's update was not applied, want server name "new"`)
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
@@ -283,7 +284,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			if len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].ServesLastGoodVersion != (x.equivalent != nil) ||
 				!report.UnappliedResources[0].ShouldReportToIstiod {
-				t.Errorf("the report has %+v", report.UnappliedResources)
+				t.Errorf("unapplied resources = the report has %+v, want one reported to istiod, with last good = %v",
+					report.UnappliedResources, x.equivalent != nil)
 			}
 			if x.equivalent == nil {
 				if chains[helloworldClusterName].ConfigErr == nil {
@@ -321,7 +323,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
-				t.Errorf("the mistake is taken back, and still %+v", report.UnappliedResources)
+				t.Errorf("unapplied resources after the revert = the mistake is taken back, and still %+v, want none",
+					report.UnappliedResources)
 			}
 		})
 	}
@@ -350,6 +353,6 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	}
 	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {
-		t.Error("a chain that was deleted serves again")
+		t.Error("the deleted chain's last good routes are in use, want it to fail closed")
 	}
 }

@@ -148,7 +148,7 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	})
 	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
-			t.Fatal("an endpoint still has its way")
+			t.Fatal("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 		for _, c := range now {
 			if got := e.findByKey([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
 				got != nil && *got != string(c) {
-				t.Errorf("%s: %c is found as %v", now, c, got)
+				t.Errorf("%s: findByKey(%c) = %v, want a match only for a previous key", now, c, got)
 			}
 		}
 		if (e.positionByKey != nil) != wantMap {

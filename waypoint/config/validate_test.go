@@ -116,7 +116,7 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 	}
 	if len(NewResourceValidator().validateResourceAndChains(TypeListener, "encap",
 		res.Clusters["encap"].Serialized)) == 0 {
-		t.Error("a cluster is a valid listener")
+		t.Error("a cluster passed validation as a listener, want a problem")
 	}
 	if len(NewResourceValidator().validateResourceAndChains(TypeCluster, "x", nil)) == 0 {
 		t.Error("an empty resource passed validation, want a problem")

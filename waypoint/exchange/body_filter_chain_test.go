@@ -18,7 +18,8 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 		e := newExchangeWithBody("hello")
 		got, all, err := e.ReadBody(limit)
 		if string(got) != want || all != (limit >= 5) || err != nil || e.rec.BytesReceived != uint64(len(want)) {
-			t.Errorf("up to %d: %q, all %t, %v; %d bytes were read", limit, got, all, err, e.rec.BytesReceived)
+			t.Errorf("ReadBody(%d) = %q, %t, %v with %d bytes received, want %q",
+				limit, got, all, err, e.rec.BytesReceived, want)
 		}
 	}
 	e := newExchangeWithBody("hello")
@@ -26,7 +27,7 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, all, err := e.ReadBody(2); string(got) != "he" || all || err != nil {
-		t.Errorf("after another filter has read all: %q, all %t, %v", got, all, err)
+		t.Errorf(`ReadBody(2) after a full read = %q, %t, %v, want "he", false, nil`, got, all, err)
 	}
 }
 
@@ -99,20 +100,20 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	}
 	from := e.TakeBody()
 	if n, all := from.Buffered(); n != 2 || all {
-		t.Errorf("%d bytes are there, all: %t", n, all)
+		t.Errorf("Buffered() = %d, %t, want 2, false", n, all)
 	}
 	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
 		!e.body.detached.hasSourceReachedEOF() {
 		t.Errorf(`ReadAll() = %q, %v, want "hello signed" and the source at EOF`, got, err)
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
-		t.Errorf("in the end %d bytes are there, all: %t", n, all)
+		t.Errorf("final Buffered() = %d, %t, want 0, true", n, all)
 	}
 	if n := e.body.detached.closeAllReaders(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.MemoryBudget.HeldBytes())
+		t.Errorf("the filter read %d bytes with %d held, want 3 and 0", n, e.env.MemoryBudget.HeldBytes())
 	}
 	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errBodyReadAfterEnd) {
-		t.Errorf("after the message's end: %d bytes, %v", n, err)
+		t.Errorf("Read() after the end = %d, %v, want 0, errBodyReadAfterEnd", n, err)
 	}
 }
 

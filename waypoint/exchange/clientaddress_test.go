@@ -51,7 +51,7 @@ func TestResolveClientAddress(t *testing.T) {
 			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
 			e.resolveClientAddress()
 			if got := e.rec.DownstreamRemote.String(); got != c.client {
-				t.Errorf("%+v: the client is %s", c, got)
+				t.Errorf("%+v: client address = %s, want %v", c, got, c.client)
 			}
 			list, external := strings.ReplaceAll(c.forwarded, "|", ","), "8.8.8.8"
 			if c.useRemote {
@@ -85,10 +85,11 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		e.resolveClientAddress()
 		trusted := principal == gateway
 		if got := e.rec.DownstreamRemote.String(); got != client || e.x.UntrustedClientAddr.IsValid() == trusted {
-			t.Errorf("%q: the client is %s, and %v is claimed", principal, got, e.x.UntrustedClientAddr)
+			t.Errorf("%q: client address = %s with untrusted %v, want %v and trusted = %v",
+				principal, got, e.x.UntrustedClientAddr, client, trusted)
 		}
 		if e.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
-			t.Errorf("%q: x-envoy-external-address is there: %v", principal, !trusted)
+			t.Errorf("%q: x-envoy-external-address present = %v, want %v", principal, !trusted, trusted)
 		}
 		if e.x.Reset(); e.x.UntrustedClientAddr.IsValid() {
 			t.Errorf("%q: the next request inherits the claimed address %v", principal, e.x.UntrustedClientAddr)
@@ -104,7 +105,7 @@ func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
 	e.req.Method = "CONNECT"
 	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
-		t.Errorf("the client is %v", e.rec.DownstreamRemote)
+		t.Errorf("client address = the client is %v, want the connection's", e.rec.DownstreamRemote)
 	}
 }
 

@@ -51,6 +51,6 @@ func TestExchangeCacheFootprint(t *testing.T) {
 		t.Errorf("a GET uses %d cache lines, want 1 to %d", len(l.usedCacheLines), maxLines)
 	}
 	if n := unsafe.Sizeof(exchange{}); n > maxBytes {
-		t.Errorf("an exchange has %d bytes, and may have %d", n, maxBytes)
+		t.Errorf("Sizeof(exchange) = %d, want at most %d", n, maxBytes)
 	}
 }

@@ -269,7 +269,7 @@ func (d *testScriptRunner) newTunnelHandler(
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lastTunnelAuthzState = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.HBONEConn != &d.connInfo {
-		d.t.Error("a CONNECT needs its own copy of the connection, and its admission the connection itself")
+		d.t.Error("want a copy of the connection for the CONNECT, and the original in its authorization state")
 	}
 	return echoHandler{}
 }
@@ -462,7 +462,7 @@ func (d *testScriptRunner) close() {
 	assertAllGaugesAreZero(d.t, &c.Stats)
 	assertAllGaugesAreZero(d.t, &copied.Stats)
 	if n := d.memoryBudget.HeldBytes(); n != 0 {
-		d.t.Errorf("%d bytes are still counted when all is over", n)
+		d.t.Errorf("%d bytes are still counted when all is over bytes are held at the end of the test, want 0", n)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

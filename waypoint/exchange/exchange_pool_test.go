@@ -25,16 +25,16 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	e.lastCheckedFilterChain = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
-		t.Errorf("the claims of the last request: %v", v)
+		t.Errorf("claims after the release = the claims of the last request: %v, want none", v)
 	}
 	if v, ok := e.x.State.Get(filter.PeerPrincipalKey); ok {
-		t.Errorf("the principal of the last request: %v", v)
+		t.Errorf("principal after the release = the principal of the last request: %v, want none", v)
 	}
 	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
-		t.Errorf("%d fields of the last request", n)
+		t.Errorf("%d fields of the last request header fields remain after the release, want 0", n)
 	}
 	if e.lastCheckedFilterChain != nil || e.chainResolver != nil || e.x.Conn != nil {
-		t.Error("the configuration or the connection of the last request")
+		t.Error("the pooled exchange references a config or a connection, want neither")
 	}
 }
 
@@ -59,7 +59,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 		d.OnAbort(func() { ended = true })
 		d.abortOnTimeout(timerOwner{generation: generation}, endReasonMaxStreamDuration)
 		if expired := d.whichTimeoutExpired(); ended || expired != nil {
-			t.Errorf("%s of the last request: ended %v, by %v", name, ended, expired)
+			t.Errorf("the previous request's %s fired: ended = %v, timeout = %v, want no effect", name, ended, expired)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 		held[i] = x.get()
 	}
 	if got := len(x.liveExchanges()); got != n {
-		t.Errorf("%d of %d are known", got, n)
+		t.Errorf("the pool tracks %d exchanges, want %d", got, n)
 	}
 	runtime.KeepAlive(held) // collectable after this point
 	for end := time.Now().Add(10 * time.Second); len(x.liveExchanges()) > 0; runtime.GC() {

@@ -142,6 +142,7 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 		&fakeUnbufferedUpstreamStream{remainingBytes: size}
 	e.copyResponseBody(up)
 	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
-		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.readCount, e.phase == phaseComplete)
+		t.Errorf("sent %d bytes in %d reads with complete = %t, want %v in large reads",
+			e.rec.BytesSent, up.readCount, e.phase == phaseComplete, size)
 	}
 }

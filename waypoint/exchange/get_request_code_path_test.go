@@ -60,6 +60,6 @@ func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 	}
 	t.Logf("%d files: %v", len(files), slices.Sorted(maps.Keys(files)))
 	if len(files) > maxFiles || len(files) < maxFiles/2 {
-		t.Errorf("a GET passes %d files, and may pass %d", len(files), maxFiles)
+		t.Errorf("a GET runs code in %d files, want between half of %d and that number", len(files), maxFiles)
 	}
 }

@@ -413,8 +413,8 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	assertAllGaugesAreZero(w.t, &c.Stats)
 	assertAllGaugesAreZero(w.t, &copied.Stats)
 	if w.memoryBudget != nil && (w.memoryBudget.HeldBytes() != 0 || w.memoryBudget.QueuedBytes() != 0) {
-		w.t.Errorf("%d and %d bytes are still counted when all is over", w.memoryBudget.HeldBytes(),
-			w.memoryBudget.QueuedBytes())
+		w.t.Errorf("%d bytes are held and %d queued at the end of the test, want none",
+			w.memoryBudget.HeldBytes(), w.memoryBudget.QueuedBytes())
 	}
 }
 
@@ -435,7 +435,7 @@ func assertAllGaugesAreZero(t *testing.T, stats any) {
 	v := reflect.ValueOf(stats).Elem()
 	for i := range v.NumField() {
 		if n, ok := v.Field(i).Addr().Interface().(*atomic.Int64); ok && n.Load() != 0 {
-			t.Errorf("%T.%s is %d when all is over", stats, v.Type().Field(i).Name, n.Load())
+			t.Errorf("%T.%s = %d at the end of the test, want 0", stats, v.Type().Field(i).Name, n.Load())
 		}
 	}
 }

@@ -61,7 +61,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				telemetry.MetadataUpstreamHost: "endpoint",
 			} {
 				if got := r.Metadata.Lookup(source, "mine", []string{"from"}).GetStringValue(); got != want {
-					t.Errorf("metadata of the %s: %q", want, got)
+					t.Errorf("metadata of the %s = %q, want %q", want, got, want)
 				}
 				if got := r.Metadata.Lookup(source, "none", nil); got != nil {
 					t.Errorf("Lookup() of missing metadata = metadata that is not there: %v, want nil", got)
@@ -71,7 +71,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				t.Errorf(`filter state "who" = filter state %q, want "me"`, s)
 			}
 			if _, ok := r.FilterState.Field("who", "a"); ok {
-				t.Error("a text has no fields")
+				t.Error("Field() of a string value = true, want false")
 			}
 			for headers, want := range map[telemetry.Headers]string{
 				r.RequestHeaders:  ":authority=a :path=/a :method=POST :scheme=http x-a=1 x-a=2",
@@ -91,7 +91,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				first := 0
 				headers.(telemetry.HeaderLines).Lines(func(string, string) bool { first++; return false })
 				if first != 1 {
-					t.Errorf("%d lines for who wants one", first)
+					t.Errorf("the callback ran for %d lines for who wants one lines, want 1", first)
 				}
 			}
 		})}

@@ -97,11 +97,11 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 			long := size > smallRequestBodyMaxBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
 				e.body.holdForRetry() == long {
-				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got,
-					pumped, e.body.holdForRetry())
+				t.Errorf("%d bytes, read ahead %t: sent %s, in the background = %t, retriable = %t, want %v and %v",
+					size, readAhead, got, pumped, e.body.holdForRetry(), long, !long)
 			}
 			if n := e.env.MemoryBudget.HeldBytes(); long && n != 0 {
-				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)
+				t.Errorf("%d bytes, read ahead %t: %d are still held, want 0", size, readAhead, n)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 		t.Fatalf("ReadBody(1): complete, error = %v, %v, want false, nil", all, err)
 	}
 	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)a(flush)x*65537") {
-		t.Errorf("the endpoint gets %s", got)
+		t.Errorf("upstream received the endpoint gets %s, want the read-ahead byte first", got)
 	}
 }
 
@@ -134,7 +134,8 @@ func TestBodyFilterErrorResetsUpstream(t *testing.T) {
 	e := newExchangeWithBody("bad")
 	e.AddBodyFilter(failingRequestBodyFilter{})
 	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.body.errorReply.Load() == nil {
-		t.Errorf("the endpoint gets %s, the client %v", got, e.body.errorReply.Load())
+		t.Errorf("upstream received %s and the reply is %v, want a reset and an error reply",
+			got, e.body.errorReply.Load())
 	}
 }
 
@@ -160,11 +161,11 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 			t.Errorf("%+v: holdForRetry() = %t, want %v", c, got, c.want)
 		} else if got {
 			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
-				t.Errorf("%+v: the retry sent %s after %s", c, second, first)
+				t.Errorf("%+v: the retry sent %s after %s, want the whole body again", c, second, first)
 			}
 		}
 		if e.body.discard(); e.env.MemoryBudget.HeldBytes() != 0 {
-			t.Errorf("%+v: %d bytes are still held", c, e.env.MemoryBudget.HeldBytes())
+			t.Errorf("%+v: %d bytes are still held, want 0", c, e.env.MemoryBudget.HeldBytes())
 		}
 	}
 }

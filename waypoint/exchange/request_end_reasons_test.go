@@ -59,7 +59,7 @@ func TestDropOverloadDropsFraction(t *testing.T) {
 		got := w.sendRequests(slices.Repeat([]string{"GET /"}, requests))
 		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 ||
 			strings.Count(got, "= 200") != requests-dropped {
-			t.Errorf("%d of %d are dropped", dropped, requests)
+			t.Errorf("dropped %d of %d requests, want 25 to 135 and the rest served", dropped, requests)
 		}
 	})
 }

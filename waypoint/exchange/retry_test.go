@@ -173,7 +173,7 @@ func TestEffectiveTimeouts(t *testing.T) {
 		}
 		for _, name := range []string{"x-envoy-upstream-rq-timeout-ms", "x-envoy-upstream-rq-per-try-timeout-ms"} {
 			if _, ok := e.req.Get(name); ok {
-				t.Errorf("%s: %s reaches the backend", c.name, name)
+				t.Errorf("%s: header %s was forwarded, want it removed", c.name, name)
 			}
 		}
 	}
@@ -190,7 +190,7 @@ func TestEffectiveTimeouts(t *testing.T) {
 	}
 	for _, in := range []string{"", "1", "S", "123456789S", "-1S", "1x", "+1S"} {
 		if _, ok := parseGRPCTimeout(in); ok {
-			t.Errorf("%q passes for a grpc-timeout", in)
+			t.Errorf("parseGRPCTimeout(%q passes for a grpc-timeout) = true, want false", in)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 		total, _ := e.effectiveTimeouts(&route.Forward{})
 		e.req.Fields.Append("x-envoy-upstream-rq-per-try-timeout-ms", text)
 		if _, perTry := e.effectiveTimeouts(&route.Forward{}); total != want || perTry != want {
-			t.Errorf("%s: %v, and %v for an attempt", text, total, perTry)
+			t.Errorf("%s: total and per-try timeout = %v, %v, want %v for both", text, total, perTry, want)
 		}
 	}
 	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {

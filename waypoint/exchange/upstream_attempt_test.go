@@ -28,7 +28,8 @@ func TestTelemetryListsEarlierAttempts(t *testing.T) {
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
 	if r := &a.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
-		t.Errorf("hosts %q, connections %q, then %s on %v", r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
+		t.Errorf(`earlier hosts %q and connections %q, last host %s on %v, want "first,", "12,", last and nil`,
+			r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
 	}
 }
 

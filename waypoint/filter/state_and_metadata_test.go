@@ -103,7 +103,8 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	}
 	m.Reset()
 	if cap(m.entries) > maxMetadataCapacityToReuse {
-		t.Errorf("memory for %d values is kept", cap(m.entries))
+		t.Errorf("capacity after Reset = memory for %d values is kept, want at most %v",
+			cap(m.entries), maxMetadataCapacityToReuse)
 	}
 }
 
@@ -118,7 +119,7 @@ func TestMetadataStructReflectsUpdates(t *testing.T) {
 		t.Errorf(`NamespaceAsStruct("a") = %v, want k = 3 and other = 4`, got)
 	}
 	if got := before.AsMap(); !maps.Equal(got, map[string]any{"k": "1"}) {
-		t.Errorf("a struct that was handed out has changed: %v", got)
+		t.Errorf("the earlier struct = a struct that was handed out has changed: %v, want k = 1 unchanged", got)
 	}
 	var names []string
 	m.Namespaces(func(name string, _ *structpb.Struct) bool {

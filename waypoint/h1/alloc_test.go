@@ -94,7 +94,8 @@ func TestRequestAveragesUnderOneAllocation(t *testing.T) {
 		t.Errorf("%v allocations for an exchange, want less than one", n)
 	}
 	if l.upstreamConn.writeCount != l.downstreamConn.writeCount || l.upstreamConn.writeCount < 1000 {
-		t.Errorf("%d writes upstream, %d downstream", l.upstreamConn.writeCount, l.downstreamConn.writeCount)
+		t.Errorf("got %d writes upstream, %d downstream, want the same number, at least 1000",
+			l.upstreamConn.writeCount, l.downstreamConn.writeCount)
 	}
 }
 

@@ -58,7 +58,7 @@ func waitForServer(t *testing.T, ended <-chan error) error {
 	case err := <-ended:
 		return err
 	case <-time.After(30 * time.Second):
-		t.Fatal("the connection is still being served")
+		t.Fatal("the server is still running after 30s, want it to return")
 		return nil
 	}
 }
@@ -189,7 +189,7 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 		t.Error("FinishRequest() = true, want the connection closed")
 	}
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); !resp.Close {
-		t.Error("no Connection: close")
+		t.Error("the response lacks Connection: close")
 	}
 }
 
@@ -222,7 +222,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		}
 		respondOK(s, h, true)
 		if resp := readResponseFrom(t, bufio.NewReader(peer), "POST"); resp.Close != c.close {
-			t.Errorf("%d bytes of %d read: close is %v", c.read, length, resp.Close)
+			t.Errorf("%d of %d bytes read: Connection: close = %v, want %v", c.read, length, resp.Close, c.close)
 		}
 		_ = peer.Close()
 		sc.FinishRequest()
@@ -240,7 +240,7 @@ func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 	}
 	respondOK(s, h, true)
 	if !sc.FinishRequest() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
-		t.Error("a buffer while idle")
+		t.Error("the idle connection was closed or holds a buffer, want neither")
 	}
 }
 
@@ -290,14 +290,14 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 		t.Fatalf("ReadRequest() = %v, %v, want a websocket upgrade", req, err)
 	}
 	if br.Buffered() > 0 {
-		t.Error("early bytes reached a backend that had not agreed")
+		t.Error("early bytes reached the backend before its 101, want them held")
 	}
 	_, _ = io.WriteString(backend,
 		"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nwelcome")
 	_, _ = io.WriteString(client, "bird")
 	_ = client.CloseWrite()
 	if got, err := io.ReadAll(br); string(got) != "early bird" || err != nil {
-		t.Errorf("the backend got %q, %v", got, err)
+		t.Errorf(`the backend received the backend got %q, %v, want "early bird"`, got, err)
 	}
 	_ = backend.CloseWrite()
 	cr := bufio.NewReader(client)
@@ -307,11 +307,11 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	}
 	_ = resp.Body.Close() // a 101 response has no body
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
-		t.Errorf("the client got %q, %v", got, err)
+		t.Errorf(`the client received the client got %q, %v, want "welcome"`, got, err)
 	}
 	_ = waitForServer(t, ended)
 	if up.Reusable() {
-		t.Error("an upgraded connection is used again")
+		t.Error("Reusable() after an upgrade = true, want false")
 	}
 }
 
@@ -379,7 +379,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c.Reusable() {
-			t.Error("usable before the body was read")
+			t.Error("Reusable() with an unread body = true, want false")
 		}
 		if b, err := io.ReadAll(withBufferedLenAssertions(s)); string(b) != "ok" || err != nil {
 			t.Fatalf(`ReadAll() = %q, %v, want "ok", nil`, b, err)
@@ -394,12 +394,12 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		local, peer := newTCPPair(t)
 		c := NewClientConn(local, Options{})
 		if !c.Reusable() {
-			t.Error("fresh, and not usable")
+			t.Error("Reusable() of a new connection = false, want true")
 		}
 		for range 3 {
 			exchange(c, peer)
 			if !c.Reusable() {
-				t.Fatal("not usable after an exchange")
+				t.Fatal("Reusable() after an exchange = false, want true")
 			}
 		}
 		spoil(peer)
@@ -435,7 +435,7 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 		t.Errorf("ReadHead() = %v, %v with headers %v, want 413 without a body", end, err, h)
 	}
 	if c.Reusable() {
-		t.Error("usable in the middle of a request")
+		t.Error("Reusable() during a request = true, want false")
 	}
 }
 

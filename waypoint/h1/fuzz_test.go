@@ -78,7 +78,7 @@ func FuzzRequests(f *testing.F) {
 	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if at, bit := describeRequests(in, 0, Options{}), describeRequests(in, 3, Options{}); at != bit {
-			t.Fatalf("at once:\n%s\nin pieces:\n%s", at, bit)
+			t.Fatalf("requests read in pieces:\n%s\nwant the same as read at once:\n%s", bit, at)
 		}
 		sc := newServerConn(&memConn{unreadInput: in}, Options{})
 		s, err := sc.WaitForNextRequest()
@@ -93,7 +93,7 @@ func FuzzRequests(f *testing.F) {
 		wire := &memConn{}
 		u := NewClientConn(wire, Options{}).NewStream()
 		if err = u.WriteHead(&h, end); err != nil {
-			t.Fatalf("accepted, and cannot be sent on: %v\n%q", err, in)
+			t.Fatalf("WriteHead() failed for an accepted request: accepted, and cannot be sent on: %v\n%q", err, in)
 		}
 		if err = u.Flush(); err != nil {
 			t.Fatal(err)
@@ -231,7 +231,7 @@ func FuzzResponses(f *testing.F) {
 		}
 		var r *message.ResetError
 		if err != nil && message.AsMalformed(err) == nil && !errors.As(err, &r) {
-			t.Fatalf("an error of no known kind: %v", err)
+			t.Fatalf("error = an error of no known kind: %v, want a MalformedError or a ResetError", err)
 		}
 		if err != nil {
 			return

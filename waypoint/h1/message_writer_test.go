@@ -202,7 +202,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		s := NewClientConn(wire, Options{}).NewStream()
 		if err := s.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
 			len(wire.writtenOutput) > 0 {
-			t.Errorf("%s as a request: %v, reset %v, sent %q", name, err, wire.wasReset, wire.writtenOutput)
+			t.Errorf("%s: request WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or "+
+				"output", name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if h.Fields.Len() == 0 {
 			continue
@@ -212,7 +213,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		_, server, _ := startExchange(t, wire, Options{})
 		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
 			len(wire.writtenOutput) > 0 {
-			t.Errorf("%s as a response: %v, reset %v, sent %q", name, err, wire.wasReset, wire.writtenOutput)
+			t.Errorf("%s: response WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or "+
+				"output", name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.writtenOutput) == 0 {
 			t.Errorf("%s: WriteHead(502) after the rejected headers = %v, want it written", name, err)
@@ -255,7 +257,7 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	_, s, _ = startExchange(t, wire, Options{})
 	if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")},
 		true); !errors.Is(err, errBodyTooShort) {
-		t.Error("end with a length:", err)
+		t.Errorf("WriteHead() that ends a stream with a Content-Length = %v, want errBodyTooShort", err)
 	}
 }
 

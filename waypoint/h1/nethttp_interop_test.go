@@ -173,13 +173,13 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 			t.Errorf("%v %v: the server received %v, want the same request with %v bytes", method, path, saw, size)
 		}
 		if saw := resp.Header.Get("X-Trailer-Saw"); saw != "" {
-			t.Error("request trailers have passed:", saw)
+			t.Errorf("forwarded request trailer = %q, want it dropped", saw)
 		}
 		if method != "HEAD" && path != "/empty" && !bytes.Equal(got, payload[:size]) {
 			t.Errorf("%s %s: the body has %d bytes or differs, want the %d bytes sent", method, path, len(got), size)
 		}
 		if done := resp.Trailer.Get("X-Done"); done != "" {
-			t.Error("response trailers have passed:", done)
+			t.Errorf("forwarded response trailer = %q, want it dropped", done)
 		}
 	}
 	// The net/http client may use more than one connection. It abandons a

@@ -67,7 +67,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	second := &memConn{unreadInput: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
 	sc.Reset(second, Options{})
 	if sc.currentStream.reader.buf != nil {
-		t.Error("bytes of the connection before are still there")
+		t.Error("the read buffer has bytes of the previous connection, want none")
 	}
 	if s, err = sc.WaitForNextRequest(); err != nil {
 		t.Fatal(err)

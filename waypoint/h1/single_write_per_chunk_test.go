@@ -67,7 +67,7 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	}
 	if !slices.Equal(f.frames, want) {
 		for i, got := range f.frames {
-			t.Errorf("frame %d has %d bytes: %.80q", i+1, len(got), got)
+			t.Errorf("frame %d has %d bytes: %.80q, want one frame per chunk", i+1, len(got), got)
 		}
 	}
 }

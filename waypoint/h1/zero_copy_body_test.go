@@ -96,8 +96,8 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 				t.Fatal(err)
 			}
 			if up.zeroCopyReadCount < 5 || down.zeroCopyWriteCount < 5 || up.unfreedBufferCount != 0 {
-				t.Errorf("%d blocks were given, %d taken, %d never freed", up.zeroCopyReadCount, down.zeroCopyWriteCount,
-					up.unfreedBufferCount)
+				t.Errorf("got %d zero-copy reads, %d writes and %d unfreed buffers, want at least 5, at least 5 and 0",
+					up.zeroCopyReadCount, down.zeroCopyWriteCount, up.unfreedBufferCount)
 			}
 			// Parse the output to verify its framing.
 			again := NewClientConn(&memConn{unreadInput: down.writtenOutput}, Options{}).NewStream()
@@ -154,6 +154,7 @@ func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 	c.unfreedBufferCount = 1
 	if err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c}); err == nil || !c.wasReset ||
 		c.unfreedBufferCount != 0 {
-		t.Errorf("%v, reset %v, %d blocks never freed", err, c.wasReset, c.unfreedBufferCount)
+		t.Errorf("WriteBlock() = %v with reset = %v and %d unfreed buffers, want an error, a reset and 0",
+			err, c.wasReset, c.unfreedBufferCount)
 	}
 }

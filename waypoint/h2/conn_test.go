@@ -86,7 +86,7 @@ func TestSilentClientHitsPrefaceTimeout(t *testing.T) {
 	}
 	defer func() { _ = nc.Close() }()
 	if err := <-done; err == nil {
-		t.Error("a silent client was kept")
+		t.Error("Serve() for a silent client = nil, want a timeout")
 	}
 }
 
@@ -318,7 +318,7 @@ func TestCloseEndsABlockedWrite(t *testing.T) {
 				t.Error("Write() beyond the window succeeded, want an error")
 			}
 		case <-time.After(500 * time.Millisecond): // less than tunnelLingerTimeout
-			t.Error("Write still waits")
+			t.Error("Write() is still blocked after Close, want an error")
 		}
 	})
 }
@@ -366,7 +366,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 		t.Error("no blocked WriteHead() was refused, want at least one")
 	}
 	if err := <-served; err == nil {
-		t.Error("the connection ended in order")
+		t.Error("Serve() after the connection was lost = nil, want an error")
 	}
 	for _, s := range all {
 		s.Reset(message.Cancel)
@@ -490,7 +490,7 @@ func TestIdleTunnelMemoryUse(t *testing.T) {
 	per := (measure() - before) / (conns * streams)
 	t.Logf("%d bytes per tunnel, its share of the connections included, at both ends together", per)
 	if per > 16<<10 {
-		t.Errorf("%d bytes per idle tunnel", per)
+		t.Errorf("got %d bytes per idle tunnel, want at most 16 KiB", per)
 	}
 }
 

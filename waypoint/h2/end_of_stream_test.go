@@ -26,7 +26,8 @@ func TestEndOfStreamFollowsLastByte(t *testing.T) {
 			testutil.NoError(t, err)
 			lastByteAt := time.Now()
 			if rest, err := io.ReadAll(s); err != nil || len(rest) > 0 || time.Since(lastByteAt) != 0 {
-				t.Errorf("after %d bytes: %d more and error %v, %v later", size, len(rest), err, time.Since(lastByteAt))
+				t.Errorf("after %d bytes: ReadAll() = %d more bytes, %v after %v, want EOF at once",
+					size, len(rest), err, time.Since(lastByteAt))
 			}
 		}
 	})

@@ -70,7 +70,7 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 	testutil.WaitFor(t, "the server is told of all of them", func() bool { return client.ActiveStreams() == 0 })
 	var h message.Head
 	if _, err := openStream(t, client, getRequest("/"), true).ReadHead(&h); err != nil || h.Status != 200 {
-		t.Error("the next request:", h.Status, err)
+		t.Errorf("next request = %v, %v, want 200", h.Status, err)
 	}
 	if err := <-serverDone; err != nil {
 		t.Errorf("the server failed: %v", err)
@@ -143,10 +143,11 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 			t.Error(err)
 		}
 		if client.ActiveStreams() != 1 {
-			t.Error("the place of a stream is given away that the server still counts")
+			t.Errorf("ActiveStreams() = %v, want 1 while the server still counts the stream", client.ActiveStreams())
 		}
 		if d := <-seen; d < earlyRSTStreamDelay/2 {
-			t.Errorf("reset %v after the request", d)
+			t.Errorf("RST_STREAM arrived reset %v after the request after the request, want at least %v",
+				d, earlyRSTStreamDelay/2)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
@@ -206,7 +207,7 @@ func TestUploadBurstBeforeSettingsAck(t *testing.T) {
 				f.ErrCode, f.DebugData(), served, refused)
 		case *http2.RSTStreamFrame:
 			if refused++; f.ErrCode != http2.ErrCodeRefusedStream {
-				t.Fatalf("stream %d is reset with %v", f.StreamID, f.ErrCode)
+				t.Fatalf("stream %d was reset with %v, want REFUSED_STREAM", f.StreamID, f.ErrCode)
 			}
 		case *http2.DataFrame:
 			if f.StreamEnded() {

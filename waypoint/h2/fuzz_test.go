@@ -122,7 +122,7 @@ func FuzzServer(f *testing.F) {
 		for _, other := range stats[1:] {
 			if stats[0].StreamsOpened != other.StreamsOpened && stats[0].StreamsRefused == 0 &&
 				other.StreamsRefused == 0 {
-				t.Errorf("in pieces %+v, at once or in bulk %+v", stats[0], other)
+				t.Errorf("Stats() in pieces = %+v, want the same streams as %+v", stats[0], other)
 			}
 		}
 	})
@@ -172,7 +172,7 @@ func FuzzClient(f *testing.F) {
 		select {
 		case <-done:
 		case <-time.After(10 * time.Second):
-			t.Fatal("a stream hangs")
+			t.Fatal("a stream is still blocked after 10s, want it to end")
 		}
 		if n := c.ActiveStreams(); n != 0 {
 			t.Errorf("ActiveStreams() = %d streams are left, want 0", n)

@@ -114,7 +114,7 @@ func TestLargeBodyWithGoServer(t *testing.T) {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
 	}
 	if size := s.recv.window.size; size > 4<<20 {
-		t.Errorf("the window grew to %d", size)
+		t.Errorf("window = the window grew to %d, want at most 4 MiB", size)
 	}
 	testutil.WaitFor(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
@@ -165,7 +165,7 @@ func TestHeadersAndTrailersWithGoClient(t *testing.T) {
 		t.Errorf("saw %q, want %q", got, want)
 	}
 	if len(resp.Header.Get("X-Large")) != 40<<10 || resp.Header.Get("Connection") != "" {
-		t.Error("a header is wrong")
+		t.Error("want an X-Large header of 40 KiB and no Connection header")
 	}
 }
 
@@ -273,7 +273,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 		others = append(others, openStream(t, c, getRequest("/"), true))
 	}
 	if _, err := c.Open(); !errors.Is(err, ErrTooManyStreams) {
-		t.Errorf("the 101st stream: %v", err)
+		t.Errorf("Open() of the 101st stream = the 101st stream: %v, want ErrTooManyStreams", err)
 	}
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	var all sync.WaitGroup
@@ -293,7 +293,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 	all.Wait()
 	testutil.WaitFor(t, "the stalled stream has something", func() bool { n, _ := stalled.Buffered(); return n > 0 })
 	if n, _ := stalled.Buffered(); n > 64<<10 {
-		t.Errorf("%d bytes wait on the stalled stream", n)
+		t.Errorf("the stalled stream buffers %d bytes wait on the stalled stream bytes, want at most 64 KiB", n)
 	}
 	stalled.Reset(message.Cancel)
 	testutil.WaitFor(t, "all streams forgotten", func() bool { return c.ActiveStreams() == 0 })
@@ -312,7 +312,7 @@ func TestDrainFinishesInFlightStreams(t *testing.T) {
 			_ = s.CloseWrite(nil)
 		})
 		if err := server.Serve(); err != nil {
-			t.Error("an orderly end: ", err)
+			t.Errorf("Serve() after the drain = %v, want nil", err)
 		}
 	})
 	goAway := make(chan struct{})
@@ -327,7 +327,7 @@ func TestDrainFinishesInFlightStreams(t *testing.T) {
 	server.Shutdown(0)
 	<-goAway
 	if _, err := c.Open(); !errors.Is(err, ErrGoAway) {
-		t.Errorf("Open after GOAWAY: %v", err)
+		t.Errorf("Open() after GOAWAY = Open after GOAWAY: %v, want ErrGoAway", err)
 	}
 	close(release)
 	if h, _ := readHead(t, s); h.Status != 200 {
@@ -388,7 +388,7 @@ func TestConnectionLossResetsStreams(t *testing.T) {
 		t.Errorf("reset = %v, want ConnLost", e)
 	}
 	if _, err := s.Write([]byte("x")); err == nil {
-		t.Error("Write after the connection was lost")
+		t.Error("Write() after the connection was lost succeeded, want an error")
 	}
 	s.OnReset(func(e *message.ResetError) { lost <- e })
 	if len(lost) != 0 {

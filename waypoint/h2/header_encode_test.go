@@ -80,7 +80,7 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	}
 	o.headerEncoder.writeRequest(&h)
 	if n := len(o.buf.b); n != 6 {
-		t.Errorf("%d bytes for 6 fields that are all in the table: %x", n, o.buf.b)
+		t.Errorf("six indexed fields were encoded in %d bytes, want 6: %x", n, o.buf.b)
 	}
 	known := 0
 	for i := range o.headerEncoder.cache.slots {

@@ -21,7 +21,8 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
 	if upTo, usual := b.AdjustInitialWindowForLoad(64); upTo != 64 || !usual ||
 		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
-		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
+		t.Errorf("with 64 requests: window = %d up to %d requests, want %v up to 64",
+			b.initialWindow(normalInitialWindow, true), upTo, normalInitialWindow)
 	}
 	_, client := newConnPair(t, Options{}, Options{Budget: b}, func(s *Stream) {
 		readHead(t, s)

@@ -50,12 +50,12 @@ func TestIdleConnectionCloses(t *testing.T) {
 		readHead(t, s)
 		time.Sleep(time.Hour)
 		if client.ActiveStreams() != 1 || client.Err() != nil || !client.CanOpenStream() {
-			t.Fatal("closed with a stream open")
+			t.Fatal("the connection closed with a stream open, want it kept")
 		}
 		s.Reset(message.Cancel)
 		time.Sleep(50 * time.Second)
 		if !client.CanOpenStream() {
-			t.Error("closed before its time")
+			t.Error("the connection closed before the timeout, want it open")
 		}
 		time.Sleep(time.Minute)
 		if err := errors.Join(waitDone(t, client), waitDone(t, server)); err != nil {

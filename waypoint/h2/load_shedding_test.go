@@ -33,7 +33,7 @@ func testStalledStreamsAreShedFirst(t *testing.T) {
 		f.collectOutput() // wait until sending has stalled
 		f.conn.CountStreamsForLoadShedding()
 		if n, stalled := f.conn.CountStreamsForLoadShedding(); n != 3 || stalled != c.stalled {
-			t.Errorf("%v: %d streams, %d of them stalled", c.streams, n, stalled)
+			t.Errorf("%v: CountStreamsForLoadShedding() = %d, %d, want 3, %v", c.streams, n, stalled, c.stalled)
 		}
 		var order []string
 		for f.conn.ShedStream() {

@@ -62,7 +62,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		half(0)
 	}
 	if w.size != 512<<10 || tight.RecvWindowGrowthBytes() != w.size-1<<16 {
-		t.Errorf("window %d, grown %d: half the budget is 512 KiB", w.size, tight.RecvWindowGrowthBytes())
+		t.Errorf("window = %d with %d bytes of growth, want half the budget, 512 KiB",
+			w.size, tight.RecvWindowGrowthBytes())
 	}
 	tight.addUnreadReceivedBytes(600 << 10) // more than half the budget is queued
 	for range 20 {

@@ -117,7 +117,8 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 				// measured, so allow at least two uploads and two seconds.
 				for i, changed := 0, time.Now(); i < 2 || time.Since(changed) < 2*time.Second; i++ {
 					if n := upload(); n > c.maxRoundTrips {
-						t.Errorf("%d round trips when the path had become longer", n)
+						t.Errorf("the upload took %d round trips when the path had become longer round trips after "+
+							"the RTT grew, want at most %v", n, c.maxRoundTrips)
 					}
 				}
 				if n := upload(); n > 20 {

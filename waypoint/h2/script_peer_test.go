@@ -178,7 +178,7 @@ func (p *scriptedPeer) receive(b []byte) {
 	for p.receivedBytes.Write(b); p.receivedBytes.Len() > 0; {
 		frame, err := p.framer.ReadFrame()
 		if err != nil {
-			p.runner.t.Error("our side has sent what is no frame: ", err)
+			p.runner.t.Errorf("the connection sent an invalid frame: %v", err)
 			return
 		}
 		p.runner.appendOutputLinef(frame.Header().StreamID, "< %s", p.describeFrame(frame))
@@ -194,7 +194,8 @@ func (p *scriptedPeer) describeFrame(frame http2.Frame) string {
 	switch f := frame.(type) {
 	case *http2.DataFrame:
 		if !bytes.Equal(f.Data(), patternBytes(p.receivedBodyBytes[h.StreamID], len(f.Data()))) {
-			p.runner.t.Errorf("stream %d: other bytes were sent than written", h.StreamID)
+			p.runner.t.Errorf("stream stream %d: other bytes were sent than written: the sent bytes differ from "+
+				"those written", h.StreamID)
 		}
 		p.receivedBodyBytes[h.StreamID] += len(f.Data())
 		return fmt.Sprintf("%s, %d bytes", text, h.Length)

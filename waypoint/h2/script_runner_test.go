@@ -264,7 +264,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	select {
 	case <-sc.conn.Done():
 	default:
-		sc.t.Error("the connection is not done")
+		sc.t.Error("Done() is not closed at the end of the test")
 	}
 	sc.changedCounters()
 	sc.conn.mu.Lock()
@@ -279,7 +279,7 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
 	} {
 		if n := sc.lastCounterValues[name]; n != 0 {
-			sc.t.Errorf("%s: %d at the end", name, n)
+			sc.t.Errorf("counter %s = %d at the end of the test, want 0", name, n)
 		}
 	}
 	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {

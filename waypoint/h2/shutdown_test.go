@@ -92,7 +92,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 			}
 		}
 		if err := <-ended; err != nil {
-			t.Errorf("the connection ends with %v", err)
+			t.Errorf("the connection ended with the connection ends with %v, want nil", err)
 		}
 	})
 }

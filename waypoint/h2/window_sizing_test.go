@@ -131,7 +131,7 @@ func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 		}
 	}
 	if !s.send.windowUpdateReceived {
-		t.Error("credit is not noted")
+		t.Error("windowUpdateReceived = false, want true")
 	}
 }
 
@@ -149,11 +149,13 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 		b := NewBudget(mib)
 		upTo, usual := b.AdjustInitialWindowForLoad(c.requests)
 		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
-			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
+			t.Errorf("%d requests: window = %d up to %d requests (usual: %v), want %v up to %v",
+				c.requests, got, upTo, usual, c.window, c.upTo)
 		}
 		if large, small := b.initialWindow(mib, false),
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
-			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
+			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced "+
+				"under load", c.requests, large, small)
 		}
 		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) ||
 			b.RecvWindowGrowthBytes() != c.growth {
@@ -189,16 +191,16 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	b := NewBudget(1)
 	if b.SetLimit(100); b.Limit() != 100 || b.TryReserve(51) || !b.TryReserve(49) || !b.TryReserve(1) ||
 		b.TryReserve(1) {
-		t.Errorf("%d are held of %d", b.HeldBytes(), b.Limit())
+		t.Errorf("holding %d bytes with limit %d, want reservations of exactly 50 of 100", b.HeldBytes(), b.Limit())
 	}
 	if b.Release(1); b.HeldBytes() != 49 {
 		t.Errorf("HeldBytes() = %d are held, want 49", b.HeldBytes())
 	}
 	if b.addUnreadReceivedBytes(50); b.shouldShrinkWindows() {
-		t.Error("half is not more than half")
+		t.Error("shouldShrinkWindows() at half the limit = true, want false")
 	}
 	if b.addUnreadReceivedBytes(1); !b.shouldShrinkWindows() {
-		t.Error("more than half waits")
+		t.Error("shouldShrinkWindows() above half the limit = false, want true")
 	}
 	b.reserveWindowGrowth(2)
 	if b.releaseWindowGrowth(1); b.RecvWindowGrowthBytes() != 1 {
@@ -279,6 +281,6 @@ func TestRTTIncreaseDetection(t *testing.T) {
 // round the size up to 576 bytes, and would also add an allocation header.
 func TestStreamFitsIn512Bytes(t *testing.T) {
 	if n := unsafe.Sizeof(Stream{}); n > 512 {
-		t.Errorf("a stream has %d bytes", n)
+		t.Errorf("Sizeof(Stream) = a stream has %d bytes, want at most 512", n)
 	}
 }

@@ -78,12 +78,12 @@ func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 				want = causeUnknown
 			}
 			if got := c.causeOf(first + 2*i); got != want {
-				t.Fatalf("stream %d of those that ended in way %d: %d", i, cause, got)
+				t.Fatalf("stream %d of cause %d: causeOf() = %d, want %v", i, cause, got, want)
 			}
 		}
 	}
 	if got := c.causeOf(uint32(causeLocalReset)*10000 + 1199); got != causeLocalReset {
-		t.Errorf("a reset is forgotten: %d", got)
+		t.Errorf("causeOf() of a recent reset = a reset is forgotten: %d, want causeLocalReset", got)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 			var ran atomic.Bool
 			serve(func() { ran.Store(true) })
 			if n := idle(); n != 1 || !ran.Load() {
-				t.Fatalf("%d workers wait, the handler has run: %v", n, ran.Load())
+				t.Fatalf("got %d idle workers with handler run = %v, want 1 and true", n, ran.Load())
 			}
 		}
 		release := make(chan struct{})
@@ -55,7 +55,8 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		}
 		time.Sleep(2*workerTrimInterval + 1)
 		if n := idle(); n != 0 {
-			t.Errorf("%d workers wait after two intervals without a stream", n)
+			t.Errorf("got %d workers wait after two intervals without a stream idle workers after two idle "+
+				"intervals, want 0", n)
 		}
 		serve(func() {})
 		if n := idle(); n != 1 {
@@ -64,7 +65,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		w.Close()
 		serve(func() {})
 		if n := idle(); n != 0 {
-			t.Errorf("%d workers wait after Close", n)
+			t.Errorf("got %d workers wait after Close idle workers after Close, want 0", n)
 		}
 	})
 }

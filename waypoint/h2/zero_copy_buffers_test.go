@@ -39,7 +39,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 		}
 		between(r.IntN(2) * 17)
 		if got := bytes.Join(buildVectoredWriteBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
-			t.Fatalf("%d blocks: the bytes have changed", len(blocks))
+			t.Fatalf("%d blocks: the bytes have changed blocks: the gathered bytes differ from the input", len(blocks))
 		}
 	}
 
@@ -54,7 +54,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	bufs := buildVectoredWriteBuffers(nil, b, blocks)
 	for i, p := range bufs {
 		if whole := len(p)%tlsRecordSize == 0; whole == (i == len(bufs)-1) {
-			t.Errorf("piece %d of %d has %d bytes", i+1, len(bufs), len(p))
+			t.Errorf("buffer %d of %d has %d bytes, want whole TLS records in all but the last", i+1, len(bufs), len(p))
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 	got := make([]byte, 5)
 	got = got[:q.pop(got)]
 	if q.popChunk(100) != nil {
-		t.Error("a block beyond the limit")
+		t.Error("popChunk(100) returned a larger block, want nil")
 	}
 	for q.queuedBytes > 0 {
 		k := q.popChunk(1 << 20)
@@ -143,8 +143,8 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
 		blocks[0].pooledBuffer != nil ||
 		o.vectoredWriteBufs[0] != nil {
-		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].pooledBuffer != nil,
-			o.vectoredWriteBufs[0] != nil)
+		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing "+
+			"retained", n, err, blocks[0].pooledBuffer != nil, o.vectoredWriteBufs[0] != nil)
 	}
 }
 

@@ -176,17 +176,17 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		tunnel := p.mustOpenTunnel(second)
 		if p.ActiveStreams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 ||
 			p.Stats.HandshakeFailed.Load() != 0 {
-			p.t.Errorf("%d streams on %d connections", p.ActiveStreams(), p.Stats.Active.Load())
+			p.t.Errorf("got %d streams on %d connections, want 3 on 2", p.ActiveStreams(), p.Stats.Active.Load())
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
 		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].HTTP2Conn().ActiveStreams() != 1 ||
 			p.Stats.Active.Load() != 1 {
-			p.t.Errorf("%d connections after one has ended", len(conns))
+			p.t.Errorf("got %d connections after one has ended connections after one ended, want 1", len(conns))
 		}
 		p.Acceptor.Close()
 		if _, err := io.ReadAll(tunnel); err == nil {
-			p.t.Error("a tunnel has outlived Close")
+			p.t.Error("ReadAll() on a tunnel after Close succeeded, want an error")
 		}
 	})
 }
@@ -201,7 +201,8 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 	check := func(p *testAcceptor, c net.Conn, events ...string) {
 		p.t.Helper()
 		if p.checkEvents(events...); !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
-			p.t.Errorf("closed %v, %d have failed", isClosed(c), p.Stats.HandshakeFailed.Load())
+			p.t.Errorf("closed = %v with %d failed handshakes, want true and 1",
+				isClosed(c), p.Stats.HandshakeFailed.Load())
 		}
 	}
 	t.Run("the client speaks no TLS", func(t *testing.T) {
@@ -215,7 +216,7 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 		withTestAcceptor(t, failed, func(p *testAcceptor) {
 			c := p.dial("10.0.0.1")
 			if time.Sleep(10*time.Second - 1); isClosed(c) {
-				p.t.Error("closed before its time")
+				p.t.Error("the connection closed before the timeout, want it open")
 			}
 			time.Sleep(time.Nanosecond)
 			check(p, c, "10.0.0.1:1 true")
@@ -260,8 +261,8 @@ func TestConnLimitCountsFromAcceptToClose(t *testing.T) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
 			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
 				p.ConnLimit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
-				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(),
-					p.ConnLimit.Rejected.Load())
+				p.t.Errorf("round %d: %d accepted and %d rejected, want %v and %v",
+					round, p.Stats.Accepted.Load(), p.ConnLimit.Rejected.Load(), 2*round+2, round+1)
 			}
 			_, _ = first.Close(), second.Close()
 			synctest.Wait()
@@ -308,7 +309,7 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 	}, func(p *testAcceptor) {
 		_, err := p.openTunnel(p.newClient())
 		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
-			p.t.Errorf("the first client: %v", err)
+			p.t.Errorf("error of the first client = the first client: %v, want REFUSED_STREAM", err)
 		}
 		p.mustOpenTunnel(p.newClient())
 	})

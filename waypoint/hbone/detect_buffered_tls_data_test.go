@@ -36,7 +36,7 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !conn.CanReadWithoutBlocking() {
-				t.Error("MORE is not noticed")
+				t.Error("CanReadWithoutBlocking() with buffered TLS data = false, want true")
 			}
 		})
 	}

@@ -71,7 +71,7 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 				t.Error(err)
 			}
 			if c.reset == 0 && tunnel.secondsUntilReset.Load() != 0 {
-				t.Errorf("%s: not reset at once", c.name)
+				t.Errorf("%s: not reset at once: the tunnel was reset after a delay, want at once", c.name)
 			}
 			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
 				(n == 0) != c.noWrite {
@@ -88,25 +88,25 @@ func TestTCPHalfCloseAndReset(t *testing.T) {
 	s, peer := newSocketPair(t)
 	c := FromNetConn(s.TCPConn)
 	if got, ok := ToNetConn(c).(*socket); !ok || asSocket(got) != got {
-		t.Errorf("below is a %T", ToNetConn(c))
+		t.Errorf("ToNetConn() = below is a %T, want *socket", ToNetConn(c))
 	}
 	if got := LocalAddr(c); got.String() != peer.RemoteAddr().String() || TLSState(c) != nil {
 		t.Errorf("LocalAddr() = %v with TLS state %v, want %v and nil", got, TLSState(c), peer.RemoteAddr())
 	}
 	_ = c.CloseWrite()
 	if _, err := peer.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("after CloseWrite the peer reads %v", err)
+		t.Errorf("peer's Read() after CloseWrite = after CloseWrite the peer reads %v, want EOF", err)
 	}
 	_, _ = peer.Write([]byte("x"))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
-		t.Errorf("after CloseWrite this side reads %v", err)
+		t.Errorf("Read() after CloseWrite failed: after CloseWrite this side reads %v", err)
 	}
 
 	s, peer = newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
 	FromNetConn(s).Reset(message.Cancel)
 	if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("after Reset the peer reads %v", err)
+		t.Errorf("peer's Read() after Reset = after Reset the peer reads %v, want ECONNRESET", err)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 		local, peer := net.Pipe()
 		c := FromNetConn(local)
 		if !c.(*netConnAdapter).CanReadWithoutBlocking() || LocalAddr(c).IsValid() || ToNetConn(c) != local {
-			t.Error("a pipe is taken for TCP")
+			t.Error("a pipe is treated as a TCP connection, want the fallbacks")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
 			t.Errorf("the connection is open after open after %s, want it closed", name)
@@ -132,6 +132,6 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	if !c.CanReadWithoutBlocking() || c.SupportsVectoredIO() || c.RoundTripTime() != 0 || c.NetConn() != local ||
 		ToNetConn(c) != net.Conn(c) ||
 		LocalAddr(&fakeTunnelRecordingReset{}).IsValid() {
-		t.Error("TLS over a pipe is taken for TLS over TCP")
+		t.Error("TLS over a pipe is treated as TLS over TCP, want the fallbacks")
 	}
 }

@@ -54,7 +54,8 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	}
 	for i, c := range quiet {
 		if !open(c, true) {
-			t.Errorf("connection %d of the client that has few has been closed", i)
+			t.Errorf("connection connection %d of the client that has few has been closed of the well-behaved client "+
+				"was closed, want it open", i)
 		}
 	}
 	for i, c := range flood {
@@ -64,7 +65,7 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		}
 	}
 	if _, err := openTunnel(t, served, "10.0.0.1:80"); err != nil {
-		t.Error("a connection that had a stream before:", err)
+		t.Errorf("CONNECT on an established connection failed: %v", err)
 	}
 
 	// A real request from the flooding address is served, because its

@@ -35,11 +35,11 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	_ = peer.Close()
 	for _, read := range []func([]byte) (int, error){s.Read, s.readNonBlocking} {
 		if n, err := read(p); n != 0 || err != io.EOF {
-			t.Errorf("at the end: %d, %v", n, err)
+			t.Errorf("read after the close = at the end: %d, %v, want 0, EOF", n, err)
 		}
 	}
 	if s.readState.buf != nil {
-		t.Error("the caller's memory is kept")
+		t.Error("the socket retains the caller's buffer, want nil")
 	}
 }
 
@@ -56,7 +56,7 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 		}
 	}
 	if s.writeState.buf != nil {
-		t.Error("the caller's memory is kept")
+		t.Error("the socket retains the caller's buffer, want nil")
 	}
 }
 
@@ -76,6 +76,6 @@ func TestRoundTripIsKernelMinRTT(t *testing.T) {
 		t.Errorf("%v, want %v to %v", got, after, before)
 	}
 	if _ = server.Close(); server.RoundTripTime() != 0 {
-		t.Error("a closed connection has a round trip")
+		t.Error("RoundTripTime() after Close is nonzero, want 0")
 	}
 }

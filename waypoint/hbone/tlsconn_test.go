@@ -87,10 +87,10 @@ func TestTLSRecordsArriveInOrder(t *testing.T) {
 	}()
 	b, err := io.ReadAll(client)
 	if err != nil || !bytes.Equal(b, want.Bytes()) {
-		t.Errorf("the client read %d bytes of %d, or others: %v", len(b), want.Len(), err)
+		t.Errorf("the client read %d bytes (error: %v), want the %d bytes sent", len(b), err, want.Len())
 	}
 	if b := <-got; !bytes.Equal(b, want.Bytes()) {
-		t.Errorf("the server read %d bytes of %d, or others", len(b), want.Len())
+		t.Errorf("the server read %d bytes, want the %d bytes sent", len(b), want.Len())
 	}
 	for range 2 {
 		if err := <-failed; err != nil {
@@ -145,13 +145,13 @@ func TestCloseInterruptsWrite(t *testing.T) {
 func TestTLSConnNetConnReturnsUnderlyingTCPSocket(t *testing.T) {
 	server, client := newTLSPair(t)
 	if _, ok := server.NetConn().(*net.TCPConn); !ok {
-		t.Errorf("NetConn is a %T", server.NetConn())
+		t.Errorf("NetConn() = NetConn is a %T, want *net.TCPConn", server.NetConn())
 	}
 	c := FromNetConn(client)
 	c.Reset(0)
 	if _, err := server.Read(make([]byte, 1)); err == nil ||
 		err == io.EOF { //nolint:errorlint // a reset must not look like EOF
-		t.Errorf("after a reset the peer reads %v", err)
+		t.Errorf("peer's Read() after a reset = after a reset the peer reads %v, want an error other than EOF", err)
 	}
 }
 
@@ -212,7 +212,8 @@ func TestFlushErrorIsSticky(t *testing.T) {
 			_ = server.SetWriteDeadline(time.Time{})
 		}
 		if _, err := server.tlsRecordBatcher.Write([]byte{1}); err == nil {
-			t.Errorf("%s: a record follows those that were lost", name)
+			t.Errorf("%s: a record follows those that were lost: Write() after a failed flush succeeded, want an error",
+				name)
 		}
 	}
 }
@@ -238,9 +239,9 @@ func TestCloseSendsCloseNotify(t *testing.T) {
 	server, client := newTLSPair(t)
 	_ = server.Close()
 	if b, err := io.ReadAll(client.NetConn()); len(b) == 0 || err != nil {
-		t.Errorf("%d bytes before the end, %v", len(b), err)
+		t.Errorf("read %d bytes before EOF (error: %v), want a close_notify", len(b), err)
 	}
 	if !server.CanReadWithoutBlocking() {
-		t.Error("a closed connection may be used again")
+		t.Error("CanReadWithoutBlocking() on a closed connection = false, want true")
 	}
 }

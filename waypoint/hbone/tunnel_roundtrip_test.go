@@ -117,7 +117,7 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 		t.Errorf(`ReadAll() = %q, %v, want "hello", nil`, b, err)
 	}
 	if _, err := openTunnel(t, c, "10.0.0.1:2", header.Field{Name: "baggage", Value: "k=v"}); err != nil {
-		t.Errorf("with a header: %v", err)
+		t.Errorf("CONNECT with a header failed: with a header: %v", err)
 	}
 	var status *hbone.StatusError
 	if _, err := openTunnel(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {

@@ -27,10 +27,10 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	f.Append("cookie", "b=2")
 	f.Append("x-own", "two")
 	if v, _ := f.NthValue("cookie", 1); v != "b=2" || f.Count(Cookie) != 2 {
-		t.Errorf("second cookie = %q, count %d", v, f.Count(Cookie))
+		t.Errorf(`second cookie = %q, count %d, want "b=2" and 2`, v, f.Count(Cookie))
 	}
 	if v, ok := f.NthValue("x-own", 1); v != "two" || !ok {
-		t.Errorf("second x-own = %q", v)
+		t.Errorf(`second x-own = %q, want "two"`, v)
 	}
 	if _, ok := f.NthValue("x-own", 2); ok {
 		t.Error(`NthValue("x-own", 2) found a value, want none`)
@@ -39,7 +39,8 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	f.Set(Cookie, "c=3")
 	f.SetByLowercaseName("x-own", "three")
 	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
-		t.Errorf("Set keeps the first place and drops the rest: %v", f.All())
+		t.Errorf("headers after Set() = Set keeps the first place and drops the rest: %v, want only the first "+
+			"position of each name", f.All())
 	}
 	f.DelByName("x-own")
 	f.Del(Cookie)

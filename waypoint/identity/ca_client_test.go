@@ -49,7 +49,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 		t.Errorf("the log does not name the skipped root:\nthe log does not name the root that is left out:\n%s", text)
 	}
 	if err := store.SetTrustAnchors(odd); err == nil {
-		t.Error("a bundle without a single root that can be read was taken")
+		t.Error("SetTrustAnchors() without a parsable root succeeded, want an error")
 	}
 }
 

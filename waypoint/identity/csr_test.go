@@ -210,7 +210,8 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		ca.withLock(func() { ca.expectedToken = "token-2" })
 		testutil.WaitFor(t, "rotation", func() bool { return workloadCertSerialNumber(store) != first })
 		if d := time.Since(start); d > 2800*time.Millisecond { // must be before expiry
-			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
+			t.Errorf("rotated after rotated after %v; half of a life of 3 s is due, want about half of the 3s lifetime",
+				d)
 		}
 		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool {
 			return time.Since(start) > 3100*time.Millisecond
@@ -416,7 +417,7 @@ func TestCSRKeyTypes(t *testing.T) {
 		}
 		for _, e := range csr.Extensions {
 			if e.Id.Equal(oidSubjectAltName) && !e.Critical {
-				t.Error("with an empty subject the SAN has to be critical")
+				t.Error("the SAN extension is not critical, want it critical with an empty subject")
 			}
 		}
 		chain, _ := ca.issue(t, leafSpec{uris: []string{waypointID}, key: csr.PublicKey})
@@ -482,6 +483,6 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = ln.Close()
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "CA ") {
-		t.Errorf("a leftover socket counts as a server: %s", got)
+		t.Errorf("source with a leftover socket = %q, want the CA", got)
 	}
 }

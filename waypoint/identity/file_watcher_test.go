@@ -64,7 +64,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			}
 		})
 		if err := inotify.Add(t.TempDir()); !errors.Is(err, fsnotify.ErrClosed) {
-			t.Errorf("inotify is still open: %v", err)
+			t.Errorf("Add() after Close = inotify is still open: %v, want ErrClosed", err)
 		}
 	}
 }
@@ -89,6 +89,6 @@ func TestWatcherSharesInotifyInstance(t *testing.T) {
 	closed.close()
 	closed.watch(dirs, func() {})
 	if closed.inotify != nil {
-		t.Error("a closed watcher has begun")
+		t.Error("a closed watcher opened inotify, want it unused")
 	}
 }

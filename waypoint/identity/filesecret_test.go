@@ -117,7 +117,7 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 			wantLines(t, &log, "keeping the previous one…"+c.err)
 			checkTrustedRootNames(t, s, TrustBundleSecretName, "mesh")
 			if first == "" || workloadCertSerialNumber(s) != first {
-				t.Errorf("%s: the certificate was %q and is %q", c.file, first, workloadCertSerialNumber(s))
+				t.Errorf("%s: certificate serial = %q, want %q unchanged", c.file, workloadCertSerialNumber(s), first)
 			}
 		})
 	}
@@ -218,7 +218,7 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 			if got := findSecretStatus(s,
 				TrustBundleSecretName).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) !=
 				string(list) {
-				t.Errorf("%s the list is %q", when, got)
+				t.Errorf("CRL %s = %q, want the last valid one", when, got)
 			}
 		}
 		writeFile(t, list, s.rootDir, istiodCRLFile)

@@ -146,7 +146,7 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 		})
 		wantError(t, err, "")
 		if got := cli.ConnectionState().PeerCertificates[0].DNSNames[0]; got != want {
-			t.Errorf("%s gets the certificate of %s", sni, got)
+			t.Errorf("certificate for SNI %s = %s, want %v", sni, got, want)
 		}
 	}
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, common+`}}`)))
@@ -220,13 +220,13 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
 		if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
 			!a[0].Equal(ca.cert) {
-			t.Errorf("%s: other roots are in force", c.context)
+			t.Errorf("%s: other roots are in force: the trusted roots changed, want the old ones kept", c.context)
 		}
 	}
 	wantError(t, applyRootsSecret(s, validation(`{"trusted_ca": {"inline_string": `+quoteJSON(next.pem)+`}}`)), "")
 	if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
 		!a[0].Equal(next.cert) {
-		t.Error("the new roots are not in force")
+		t.Error("the new roots are not in use, want them applied")
 	}
 
 	for _, text := range []string{

@@ -286,7 +286,7 @@ func TestCancelStopsCertificateRequests(t *testing.T) {
 					t.Errorf("%d requests, want one", n)
 				}
 				if later := strings.TrimPrefix(s.log.String(), before); later != "" {
-					t.Errorf("logged at the end: %s", later)
+					t.Errorf("log after cancellation = %q, want nothing", later)
 				}
 			})
 		})
@@ -366,7 +366,8 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 			s.ca.withLock(func() { s.ca.rootsOverride = &roots })
 			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
 			if s.store.Ready(WorkloadCertSecretName) {
-				t.Errorf("with the roots %q the certificate is in use", roots)
+				t.Errorf("the certificate is in use with the roots with the roots %q the certificate is in use, want "+
+					"it rejected", roots)
 			}
 		})
 	}
@@ -395,7 +396,7 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 		wantError(t, err, "")
 		if pair.Leaf.SerialNumber.String() != workloadCertSerialNumber(s.store) ||
 			string(read(rootCertFile)) != string(s.ca.ca.pem) {
-			t.Error("the files are not what is in use")
+			t.Error("the output files differ from the certificate and root in use")
 		}
 
 		s.source.outputDir = filepath.Join(s.source.rootDir, defaultTokenFile)

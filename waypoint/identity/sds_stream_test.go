@@ -198,7 +198,7 @@ func TestSDSAckAndNack(t *testing.T) {
 			}
 			if logged, refused := strings.Contains(log.String(), "failed to apply"),
 				strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
-				t.Errorf("the log has %q", log.String())
+				t.Errorf("log = the log has %q, want a failure logged only with a NACK", log.String())
 			}
 		})
 	}

@@ -28,14 +28,14 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	s.MarkSecretRequired("kubernetes://ns/cred")
 	s.MarkSecretRequired("invalid://backend")
 	if s.Ready("kubernetes://ns/cred") || s.Ready("invalid://backend") || s.Ready("never-heard-of") {
-		t.Error("ready too early")
+		t.Error("a secret is ready before its update, want not ready")
 	}
 	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	sec := newCertificateSecret("kubernetes://ns/cred", chain, key)
 	for range 2 { // istiod resends unchanged secrets
 		wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v1", sec), "")
 		if changes.Load() != 1 {
-			t.Errorf("%d notifications for one change", changes.Load())
+			t.Errorf("got %d notifications for one change, want 1", changes.Load())
 		}
 	}
 	if !s.Ready("kubernetes://ns/cred") {
@@ -45,7 +45,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	bad := newCertificateSecret("kubernetes://ns/cred", chain, []byte("no key"))
 	wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v2", bad), `secret "kubernetes://ns/cred": tls_certificate`)
 	if !s.Ready("kubernetes://ns/cred") {
-		t.Error("a refused update took the good version away")
+		t.Error("a rejected update removed the good version, want it kept")
 	}
 	wantError(t, s.SetXDSSecret(TrustBundleSecretName, "v1", newTrustAnchorSecret(TrustBundleSecretName, ca.pem, nil)),
 		"reserved for a local secret")
@@ -94,7 +94,7 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
 	if s.SetExtraTrustAnchors([]string{"rubbish"}) == nil || s.SetCRL([]byte("rubbish")) == nil {
-		t.Error("rubbish is found only when the issuer's roots arrive, and would keep them out")
+		t.Error("invalid extra anchors or an invalid CRL were accepted, want an error before the issuer's roots arrive")
 	}
 	wantError(t, s.SetExtraTrustAnchors([]string{string(b.pem)}), "")
 	if s.Ready(TrustBundleSecretName) {
@@ -108,7 +108,7 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	if err := s.SetExtraTrustAnchors([]string{
 		"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
 	}); err == nil {
-		t.Error("a broken root was taken")
+		t.Error("SetExtraTrustAnchors() with an invalid root succeeded, want an error")
 	}
 	wantError(t, s.SetExtraTrustAnchors(nil), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 1 {
@@ -142,7 +142,7 @@ func TestFileSecretsReload(t *testing.T) {
 	writeFile(t, chain2, dir, "tls/cert.pem")
 	time.Sleep(100 * time.Millisecond)
 	if s.Secrets()[0].Version != first {
-		t.Error("half an update was taken")
+		t.Error("a partial update changed the version, want it ignored")
 	}
 	writeFile(t, key2, dir, "tls/key.pem")
 	testutil.WaitFor(t, "files change", func() bool { return s.Secrets()[0].Version != first })
@@ -165,8 +165,7 @@ func TestSystemRootsLoadIfBundleExists(t *testing.T) {
 	defer s.Close()
 	s.MarkSecretRequired(systemRootsName)
 	if s.Ready(systemRootsName) != present {
-		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present,
-			s.SecretError(systemRootsName))
+		t.Errorf("Ready() = %v, want %v (error: %v)", s.Ready(systemRootsName), present, s.SecretError(systemRootsName))
 	}
 }
 

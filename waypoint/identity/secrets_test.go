@@ -176,10 +176,10 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	wantError(t, s.SetXDSSecret("a", "1", in), "")
 	want := parseSecretJSON(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
 	if got := findSecretStatus(s, "a").Secret; !proto.Equal(got, want) {
-		t.Errorf("the dump has %v", got)
+		t.Errorf("dumped secret = the dump has %v, want %v", got, want)
 	}
 	if !proto.Equal(in, sent) {
-		t.Error("the message was changed")
+		t.Error("the input message was modified, want it unchanged")
 	}
 }
 
@@ -215,7 +215,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	wantError(t, s.SetExtraTrustAnchors([]string{string(extra.pem)}), "")
 	checkTrustedRootNames(t, s, TrustBundleSecretName, "a", "extra")
 	if crl := findSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
-		t.Errorf("a revocation list from nowhere: %v", crl)
+		t.Errorf("CRL = a revocation list from nowhere: %v, want none", crl)
 	}
 
 	wantError(t, s.SetTrustDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
@@ -252,7 +252,7 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	_, _, err = parseRoots(odd)
 	wantError(t, err, "invalid version")
 	if lists, err := parseCRLs(slices.Concat(ca.pem, ca.issueCRL(t))); err != nil || len(lists) != 1 {
-		t.Errorf("a list after a certificate: %d, %v", len(lists), err)
+		t.Errorf("parseCRLs() after a certificate = %d lists, %v, want 1", len(lists), err)
 	}
 	// A certificate chain with an unparsable element is rejected as a whole.
 	chain, key := ca.issue(t, leafSpec{})
@@ -260,6 +260,7 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	wantError(t, err, "certificate 1 of the chain")
 	pair, _, err := parseKeyPair(slices.Concat(chain, ca.pem), key)
 	if err != nil || pair.Leaf.IsCA {
-		t.Errorf("the leaf is not the first of the chain: %v", err)
+		t.Errorf("parseKeyPair() = the leaf is not the first of the chain: %v, want the first certificate as the leaf",
+			err)
 	}
 }

@@ -31,7 +31,7 @@ func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 		wantError(t, err, "requires a validation context")
 		used, idle := client("used"), client("idle")
 		if used == nil || used == idle {
-			t.Fatal("two keys have not two contexts")
+			t.Fatal("two keys share a context, want one each")
 		}
 		time.Sleep(time.Hour)
 		client("new") // adding a context evicts idle ones
@@ -47,7 +47,7 @@ func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 		hbone := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
 		if first, again := testutil.Must(c.Server("used", hbone)),
 			testutil.Must(c.Server("used", hbone)); first == nil || first != again {
-			t.Error("a server's context is not kept")
+			t.Error("Server() returned different contexts for one key, want it cached")
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	}
 	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
 		if !findSecretStatus(s, name).Warming {
-			t.Errorf("%s is not listed as awaited", name)
+			t.Errorf("secret %s is not listed as awaited is not warming, want it warming", name)
 		}
 	}
 }
@@ -278,7 +278,7 @@ func TestClientCertificateSelection(t *testing.T) {
 	wantError(t, err, "")
 	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 ||
 		without.AuthenticatedPeer(&cs).LocalURISAN != "" {
-		t.Error("a client without a certificate has shown one")
+		t.Error("a client without a certificate presented one, want none")
 	}
 }
 
@@ -303,7 +303,7 @@ func TestValidationContextMergesSecret(t *testing.T) {
 			t.Errorf("%s with %d revocation lists, want %s with one", got, len(v.crls), want)
 		}
 		if testutil.Must(client.peerVerifierSource.currentVerifier()) != v {
-			t.Error("merged again for the same version: the chains that were proven are forgotten")
+			t.Error("currentVerifier() was rebuilt for the same version, want it reused with its cache")
 		}
 	}
 }

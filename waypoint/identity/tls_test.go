@@ -110,7 +110,8 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 				t.Errorf("peer = peer is %+v, want %v to %v over TLS 1.3", p, clientID, waypointID)
 			}
 			if cs.CurveID != tls.X25519 {
-				t.Errorf("key exchange is %v; the hybrid one costs ztunnel a round trip", cs.CurveID)
+				t.Errorf("key exchange = key exchange is %v; the hybrid one costs ztunnel a round trip, want X25519, "+
+					"because the hybrid one costs ztunnel a round trip", cs.CurveID)
 			}
 		})
 	}
@@ -145,7 +146,7 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 			srv, cli, _, cliErr := runHandshake(t, server, client.Config(PerConnectionTLSOptions{}))
 			wantError(t, cliErr, tc.err)
 			if sni != "" {
-				t.Errorf("sent SNI %q; HBONE has none", sni)
+				t.Errorf("SNI = sent SNI %q; HBONE has none, want none for HBONE", sni)
 			}
 			if tc.err != "" {
 				return
@@ -335,7 +336,7 @@ func TestRevokedCertificatesAreRejected(t *testing.T) {
 		})
 	}
 	if err := s.SetCRL([]byte("rubbish")); err == nil {
-		t.Error("a broken list was taken")
+		t.Error("SetCRL() with invalid PEM succeeded, want an error")
 	}
 }
 
@@ -428,7 +429,7 @@ func TestFIPSPolicyRestrictsHandshake(t *testing.T) {
 	if err := c.params.checkNegotiatedCipherSuite(&tls.ConnectionState{
 		CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256,
 	}); err == nil {
-		t.Error("ChaCha20 passes the FIPS policy")
+		t.Error("checkNegotiatedCipherSuite(ChaCha20) under FIPS succeeded, want an error")
 	}
 	_, err = s.ServerTLS(parseDownstreamContext(t, strings.Replace(`{`+text+`}`, "FIPS_202205", "CNSA2_202603", 1)))
 	wantError(t, err, "CNSA2_202603 is not supported")

@@ -43,7 +43,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 	}
 	if n := remembered(v); n != 1 {
-		t.Fatalf("%d chains are remembered", n)
+		t.Fatalf("the cache has %d chains are remembered chains, want 1", n)
 	}
 	// Remove the anchors, so that only the cache can accept the chain.
 	v.trustedRootPool = x509.NewCertPool()
@@ -68,7 +68,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) { wantError(t, v.verifyPeer(c.chain, c.usage, c.at, nil, nil), c.err) })
 	}
 	if n := remembered(v); n != 0 {
-		t.Errorf("%d refusals are remembered", n)
+		t.Errorf("the cache has %d refusals are remembered chains after a rejection, want 0", n)
 	}
 
 	t.Run("names are looked at each time", func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		})
 		wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 		if n := remembered(v); n != 0 {
-			t.Errorf("%d chains are remembered", n)
+			t.Errorf("the cache has %d chains are remembered chains, want 0", n)
 		}
 	})
 	t.Run("no more than so many", func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestDifferentChainsHaveDistinctCacheKeys(t *testing.T) {
 		return newChainKey([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
 	}
 	if k := key("ab", "c"); k == key("ax", "c") || k == key("a", "bc") {
-		t.Error("two chains have one key")
+		t.Error("different chains have the same cache key, want distinct keys")
 	}
 }
 

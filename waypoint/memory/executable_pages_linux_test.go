@@ -15,7 +15,7 @@ func TestReleaseBinaryPages(t *testing.T) {
 	// The test keeps running in the same binary. The pages that it needs have
 	// been reloaded by now, but they are only a part of the total.
 	if after := residentFileKiB(t); after > before*9/10 {
-		t.Errorf("%d KiB of files are resident after %d before", after, before)
+		t.Errorf("%d KiB of files are resident, want at most 90%% of the earlier %d", after, before)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	open.Wait()
 	for inFlight.Load() <= before/2 {
 		if !k.AdmitIfMemoryAvailable(inFlight.Add(1), netip.AddrPort{}) {
-			t.Fatalf("request %d of %d is refused", inFlight.Load(), before)
+			t.Fatalf("request %d was rejected, want %d admitted", inFlight.Load(), before)
 		}
 	}
 	if now := k.maxConcurrentRequests.Load(); now > before-tunnels/4 {

@@ -69,7 +69,7 @@ func TestReadChunkUsesPooledBuffer(t *testing.T) {
 			}
 		})
 		if allocations > 0 {
-			t.Errorf("for %d bytes: %v allocations", size, allocations)
+			t.Errorf("ReadChunk(%d): got %v allocations, want 0", size, allocations)
 		}
 	}
 }

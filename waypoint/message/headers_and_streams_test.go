@@ -23,7 +23,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	}
 	for _, name := range []string{":status", ":protocol", "x-b"} {
 		if _, ok := h.Get(name); ok {
-			t.Errorf("%s is not there", name)
+			t.Errorf("Get(%q) found a value, want none", name)
 		}
 	}
 	if _, ok := h.NthHeaderValue(":path", 1); ok {
@@ -35,7 +35,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	h.Fields.SetByLowercaseName("x-a", "3")
 	h.Reset()
 	if v, _ := c.Get("x-a"); v != "1" || c.Path != "/a?b" || h.Method != "" || h.Fields.Len() != 0 {
-		t.Errorf("a copy is its own: %+v %+v", c, h)
+		t.Errorf("copy = %+v, reset original = %+v, want an independent copy", c, h)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestIsRefusedStream(t *testing.T) {
 	}
 	err := fmt.Errorf("outer: %w", &ResetError{ConnLost: true, Cause: io.ErrUnexpectedEOF})
 	if !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Error("the cause is lost")
+		t.Error("errors.Is(err, ErrUnexpectedEOF) = false, want the cause wrapped")
 	}
 	if AsMalformed(fmt.Errorf("x: %w", &MalformedError{Status: 400})).Status != 400 || AsMalformed(err) != nil {
 		t.Error("AsMalformed() did not find the wrapped error or matched a reset, want only the former")

@@ -221,7 +221,7 @@ func TestBindErrorIsReportedUntilResolved(t *testing.T) {
 		u.activateErr = nil
 		u.mustPush(xdsclient.TypeCluster, "new", edsClusterJSON("new", ""))
 		if err := u.BindError(); err != nil {
-			t.Errorf("BindError = %v after the port was bound", err)
+			t.Errorf("BindError = %v after the port was bound, want nil", err)
 		}
 	})
 }

@@ -70,12 +70,14 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 				}
 				if wait := w.computeRemainingDelay(full, c.next, 1); wait != delayBeforeApplyingEmptyConfig ||
 					len(w.describeDelayedConfig()) != 1 {
-					t.Fatalf("held back for %v", wait)
+					t.Fatalf("delay = held back for %v, want %v and one delayed config",
+						wait, delayBeforeApplyingEmptyConfig)
 				}
 				c.event(w)
 				if got := w.computeRemainingDelay(full, c.next, 2) == 0; got != c.wantActive ||
 					(len(w.describeDelayedConfig()) == 0) != c.wantActive {
-					t.Errorf("in force: %v, behind: %v", got, w.describeDelayedConfig())
+					t.Errorf("applied = %v with delayed configs %v, want applied = %v",
+						got, w.describeDelayedConfig(), c.wantActive)
 				}
 			})
 		})

@@ -36,7 +36,8 @@ func TestWeightedClustersAtExtremeWeights(t *testing.T) {
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
 	if f.TotalWeight != 1<<32-1 || f.PickCluster(1<<32-3).Name != "a" || f.PickCluster(1<<32-2).Name != "b" {
-		t.Errorf("the greatest sum of weights: %+v", f)
+		t.Errorf("action with the largest weights = the greatest sum of weights: %+v, want a total of MaxUint32 and "+
+			"both clusters reachable", f)
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).
@@ -241,6 +242,6 @@ func TestHeaderFormattingDoesNotModifyTelemetryRecord(t *testing.T) {
 	rec := &telemetry.Record{ResponseHeaders: before, ResponseCode: 100}
 	r.ApplyResponse(h, nil, rec)
 	if got, _ := h.Get("x-code"); got != "201" || rec.ResponseHeaders != before || rec.ResponseCode != 100 {
-		t.Errorf("x-code %q; the record has %d", got, rec.ResponseCode)
+		t.Errorf(`x-code = %q with recorded status %d, want "201" and the record unchanged`, got, rec.ResponseCode)
 	}
 }

@@ -25,7 +25,7 @@ func TestNameMatcher(t *testing.T) {
 		}
 	}
 	if none := (NameMatcher{}); !none.IsEmpty() || none.Match("") {
-		t.Error("the zero value has a pattern")
+		t.Error("the zero NameMatcher is not empty or matches, want neither")
 	}
 	for pattern, want := range map[string]string{
 		`{"safe_regex": {"regex": "("}}`: "patterns[0]: safe_regex: error parsing regexp: missing closing ): `(`",

@@ -84,7 +84,7 @@ func TestHeaderRangeMatch(t *testing.T) {
 		"", "-", "+-1", "1.0", "0x1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1 2",
 	} {
 		if m.matchesValue(v) {
-			t.Errorf("%q is a number", v)
+			t.Errorf("matchesValue(%q is a number) = true, want false for a value that is not a number", v)
 		}
 	}
 }

@@ -293,7 +293,7 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 	_, notes, err = compileYAML(t, strings.Replace(text, "stage: 1", "hits_addend: {number: 5}", 1))
 	if err != nil || len(notes) != 1 ||
 		!strings.HasPrefix(notes[0], "virtual_hosts[0].routes[0].route.rate_limits[0].hits_addend") {
-		t.Errorf("hits at a route: %v, notes %q", err, notes)
+		t.Errorf("hits_addend on a route: error = %v, warnings = %q, want one that names the field", err, notes)
 	}
 }
 
@@ -314,7 +314,8 @@ func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 		}
 	}
 	if r := cfg.VirtualHosts[1].Routes[0]; !errors.Is(r.ConfigErr, errUnsupported) {
-		t.Errorf("a limit of the virtual host: %v", r.ConfigErr)
+		t.Errorf("ConfigErr for a virtual host's limit = a limit of the virtual host: %v, want errUnsupported",
+			r.ConfigErr)
 	}
 }
 

@@ -90,7 +90,7 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 			t.Fatalf("%s: index = %+v, want every route indexed by one attribute", match, f)
 		}
 		if got := fmt.Sprint(f.indexPerRequestAttribute[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
-			t.Errorf("%s: routes %s are tried", match, got)
+			t.Errorf("%s: candidate routes = %s, want [[12]]", match, got)
 		}
 	}
 }
@@ -186,8 +186,8 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			want := cfg.Match(&Request{Head: h})
 			host.routeIndex = newRouteIndex(routes)
 			if got := cfg.Match(&Request{Head: h}); got != want {
-				t.Fatalf("%s %s%s %v: by the finder %v, one by one %v", h.Method, h.Authority, h.Path,
-					h.Fields, got, want)
+				t.Fatalf("Match(%s %s%s %v) = %v, want the linear search's %v",
+					h.Method, h.Authority, h.Path, h.Fields, got, want)
 			}
 		}
 	}

@@ -43,7 +43,7 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 		}
 	}
 	if matched < 1000 {
-		t.Errorf("only %d texts matched", matched)
+		t.Errorf("only %d texts matched texts matched, want at least 1000", matched)
 	}
 }
 
@@ -55,7 +55,8 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	} {
 		if e, err := compileRegexMatcher(expr); err != nil ||
 			[2]string{e.requiredPrefix, e.substringRequiredByRegexp} != want {
-			t.Errorf("%s: begins with %q, has %q; %v", expr, e.requiredPrefix, e.substringRequiredByRegexp, err)
+			t.Errorf("compileRegexMatcher(%q): prefix = %q, substring = %q, error = %v, want %q",
+				expr, e.requiredPrefix, e.substringRequiredByRegexp, err, want)
 		}
 	}
 }

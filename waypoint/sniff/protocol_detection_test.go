@@ -68,7 +68,7 @@ func TestProtocolDetectionMatchesEnvoy(t *testing.T) {
 	}
 	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n",
 		1000); !errors.Is(err, errFirstLineTooLong) {
-		t.Errorf("a line of 70 KB: %v", err)
+		t.Errorf("detectProtocol() of a 70 KB line = a line of 70 KB: %v, want errFirstLineTooLong", err)
 	}
 }
 
@@ -104,7 +104,7 @@ func FuzzProtocol(f *testing.F) {
 			isMethod(r.Method) &&
 			(whole == compiled.UnknownProtocol ||
 				whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
-			t.Errorf("%s %s gets the TCP chain", r.Method, r.RequestURI)
+			t.Errorf("%s %s selects the TCP chain, want HTTP", r.Method, r.RequestURI)
 		}
 	})
 }

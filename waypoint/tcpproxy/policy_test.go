@@ -165,8 +165,8 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 				}
 				if synctest.Wait(); m.accessLogRecords[0].RequestedServerName != c.named ||
 					c.log == "" && m.accessLogRecords[0].BytesReceived != uint64(len(c.input)) {
-					m.t.Errorf("the record has %q, and %d bytes", m.accessLogRecords[0].RequestedServerName,
-						m.accessLogRecords[0].BytesReceived)
+					m.t.Errorf("record has server name %q and %d bytes, want %q and the whole input",
+						m.accessLogRecords[0].RequestedServerName, m.accessLogRecords[0].BytesReceived, c.named)
 				}
 			})
 		})
@@ -192,7 +192,8 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 		m.client.send(hello)
 		if m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 			"after 500ms - denied"); m.accessLogRecords[0].RequestedServerName != "db.example" {
-			m.t.Errorf("the record has %q", m.accessLogRecords[0].RequestedServerName)
+			m.t.Errorf("logged server name = the record has %q, want db.example",
+				m.accessLogRecords[0].RequestedServerName)
 		}
 	})
 	denied(true, func(m *testMesh) {

@@ -27,7 +27,7 @@ func TestChainRemovedBeforeServe(t *testing.T) {
 	env.NewSession(down, &filter.Conn{},
 		filterChainResolverFunc(func() *compiled.Chain { return nil })).ProxyUntilClosed(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
-		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(),
-			env.Stats.ActiveSessions.Load())
+		t.Errorf("resets %v, denied %d, active %d, want one reset, one denial and none active",
+			down.codes, env.Stats.Denied.Load(), env.Stats.ActiveSessions.Load())
 	}
 }

@@ -148,7 +148,7 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			if m.checkTranscriptsAndAccessLog("b"+resetTranscriptText, "a"+long+resetTranscriptText,
 				c.log); m.accessLogRecords[0].Failure.Limit != c.limit {
-				m.t.Errorf("the limit was %v", m.accessLogRecords[0].Failure.Limit)
+				m.t.Errorf("logged limit = the limit was %v, want %v", m.accessLogRecords[0].Failure.Limit, c.limit)
 			}
 		})
 	}
@@ -250,7 +250,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			if synctest.Wait(); m.client.transcript() != resetTranscriptText ||
 				m.server != nil && m.server.transcript() != "<CANCEL>" ||
 				m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
-				m.t.Errorf("the client has %q, the server %q", m.client.transcript(), m.server.transcript())
+				m.t.Errorf("client received %q and server %q, want both reset by the denial",
+					m.client.transcript(), m.server.transcript())
 			}
 		},
 		"TLS comes meanwhile": func(m *testMesh) {
@@ -403,7 +404,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 			m.t.Errorf(`reports = %q, want "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3"`, reports)
 		}
 		if counts, _ := m.env.RouteMetrics.Snapshot(); len(counts) != 1 || len(watcher.Requests) != 1 {
-			m.t.Errorf("%d routes are counted, %d sessions are shown", len(counts), len(watcher.Requests))
+			m.t.Errorf("got %d counted routes and %d tapped sessions, want 1 and 1", len(counts), len(watcher.Requests))
 		}
 	})
 }
@@ -448,7 +449,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		down, up, from := &unwritableConn{}, &unwritableConn{}, fixedContentConn{reader: strings.NewReader(c.text)}
 		s := &Session{downstream: down, upstream: up}
 		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {
-			t.Errorf("the other side is blamed: %v", err)
+			t.Errorf("unexpected error attributed to the other side: the other side is blamed: %v", err)
 		})
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: got %d and %d resets with %d bytes unread, want 1, 1 and %v",
@@ -478,7 +479,7 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 	_, _ = client.CloseWrite(), server.CloseWrite()
 	s := &Session{downstream: down}
 	if s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil); !down.closed || !up.closed {
-		t.Errorf("closed: the client's %v, the server's %v", down.closed, up.closed)
+		t.Errorf("downstream closed = %v, upstream closed = %v, want both", down.closed, up.closed)
 	}
 }
 

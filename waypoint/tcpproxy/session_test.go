@@ -130,7 +130,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := io.ReadFull(client, word); err != nil || string(word) != "word" {
-			t.Errorf("the client hears %q, %v", word, err)
+			t.Errorf(`the client received the client hears %q, %v, want "word"`, word, err)
 		}
 	}
 	toServer := []compiled.WeightedCluster{{Name: "c"}}
@@ -155,7 +155,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 					_ = c.CloseWrite()
 				}()
 				if received, err := io.ReadAll(c); string(received) != "word" || err != nil {
-					t.Errorf("the client hears %q, %v", received, err)
+					t.Errorf(`the client received the client hears %q, %v, want "word"`, received, err)
 				}
 			}},
 		{
@@ -228,29 +228,32 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				}
 				<-done
 				if n, err := client.Read(make([]byte, 1)); err == nil {
-					t.Errorf("the client hears %d bytes after the end", n)
+					t.Errorf("the client read the client hears %d bytes after the end bytes after the end, want an "+
+						"error", n)
 				}
 				r := &w.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
 				if w.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
 					tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
-					t.Errorf("logged %d times: %q, flags %v, after %v", w.logCount, r.ConnectionTerminationDetails,
-						r.Flags, lasted)
+					t.Errorf("logged %d times: %q, flags %v, after %v, want once with %q and flag %v after %v",
+						w.logCount, r.ConnectionTerminationDetails, r.Flags, lasted, tt.details, tt.flag, tt.lasts)
 				}
 				if r.BytesReceived != r.BytesSent || r.BytesReceived < tt.bytes ||
 					(tt.bytes == 0) != (r.BytesSent == 0) {
-					t.Errorf("received %d bytes, sent %d", r.BytesReceived, r.BytesSent)
+					t.Errorf("received %d bytes, sent %d, want equal counts of at least %v",
+						r.BytesReceived, r.BytesSent, tt.bytes)
 				}
 				reached := tt.reports > 1
 				if w.reportCount != tt.reports || (w.dialCount == 1) != reached {
-					t.Errorf("%d reports, %d connections to the server", w.reportCount, w.dialCount)
+					t.Errorf("got %d reports and %d dials, want %v reports and dialed = %v",
+						w.reportCount, w.dialCount, tt.reports, reached)
 				}
 				if st := &env.Stats; st.TotalSessions.Load() != 1 || st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
 					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
-					t.Errorf("active %d, denied %d, failed %d, connections %d", st.ActiveSessions.Load(),
-						st.Denied.Load(),
-						st.Failed.Load(), m.Get("c").Stats.ConnectionsActive.Load())
+					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with "+
+						"success = %v", st.ActiveSessions.Load(), st.Denied.Load(), st.Failed.Load(),
+						m.Get("c").Stats.ConnectionsActive.Load(), reached)
 				}
 			})
 		})
@@ -272,7 +275,8 @@ func TestClustersArePickedByWeight(t *testing.T) {
 			}
 		}
 		if n < tt.fewest || n > tt.most {
-			t.Errorf("weights %d and %d: %d of 1000 go to the first", tt.a, tt.b, n)
+			t.Errorf("weights %d and %d: the first cluster got %d of 1000 picks, want %v to %v",
+				tt.a, tt.b, n, tt.fewest, tt.most)
 		}
 	}
 	if got := pickWeightedCluster(&compiled.TCPProxy{}); got != "" {
@@ -349,12 +353,12 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		}
 		if result == nil {
 			if d := s.runFilters(chain); d != nil {
-				t.Errorf("the same questions once more: %+v", d)
+				t.Errorf("runFilters() with the same checks = the same questions once more: %+v, want no denial", d)
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
 				NetworkFilters: []filter.NetworkFilter{&fakeExtAuthzFilter{name: "third"}}}); d == nil ||
 				d.TerminationDetails != "policy_changed" {
-				t.Errorf("a new question: %+v", d)
+				t.Errorf("runFilters() with a new check = a new question: %+v, want policy_changed", d)
 			}
 		}
 		env.Clusters.Close()

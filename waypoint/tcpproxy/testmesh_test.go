@@ -151,8 +151,8 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			m.env.Clusters.Close()
 			if time.Sleep(time.Hour); m.env.Stats.ActiveSessions.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 ||
 				c.Stats.RequestsActive.Load() != 0 {
-				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.ActiveSessions.Load(),
-					c.Stats.ConnectionsActive.Load())
+				t.Errorf("%d sessions and %d connections remain at the end of the test, want none",
+					m.env.Stats.ActiveSessions.Load(), c.Stats.ConnectionsActive.Load())
 			}
 		}()
 		do(m)

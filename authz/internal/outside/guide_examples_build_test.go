@@ -78,7 +78,7 @@ func waitUntil(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", desc)
+			t.Fatalf("timed out after a minute waiting for %s", desc)
 		}
 	}
 }

@@ -106,7 +106,7 @@ func TestDecompileRoundTrip(t *testing.T) {
 		}
 	}
 	if policies < 50 {
-		t.Errorf("only %d policies were tried", policies)
+		t.Errorf("tested only %d policies were tried policies, want at least 50", policies)
 	}
 }
 

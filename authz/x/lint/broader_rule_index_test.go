@@ -73,7 +73,7 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 			}
 			found++
 			if !slices.ContainsFunc(some, func(one possiblyShadowingRule) bool { return one.ExpandedRule == b }) {
-				t.Errorf("%v\ncovers\n%v\nand is no candidate", b.Constraints, a.Constraints)
+				t.Errorf("%v\ncovers\n%v\nbut the index does not return it", b.Constraints, a.Constraints)
 			}
 		}
 	}

@@ -37,7 +37,7 @@ func TestRuleFixtures(t *testing.T) {
 		})
 	}
 	if existing, err := filepath.Glob("testdata/rules/*.txt"); err != nil || len(existing) != files {
-		t.Errorf("%d files, of which %d are of rules, %v", len(existing), files, err)
+		t.Errorf("found %d fixtures (error: %v), want %d, one for each rule", len(existing), err, files)
 	}
 }
 
@@ -51,7 +51,7 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	}
 	for _, f := range good {
 		if has(f) {
-			t.Errorf("a false alarm: %v", f)
+			t.Errorf("unexpected finding in the good manifest: a false alarm: %v", f)
 		}
 	}
 	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
@@ -81,7 +81,7 @@ func TestEveryPolicyMisconfigurationHasLintRule(t *testing.T) {
 	for _, id := range istio.TrapIDs() {
 		if !slices.ContainsFunc(lint.AllRuleDefinitions(), func(r lint.RuleDefinition) bool { return r.ID == id }) &&
 			!slices.Contains(otherwise, id) {
-			t.Errorf("trap %s is no rule", id)
+			t.Errorf("pitfall trap %s is no rule has no lint rule", id)
 		}
 	}
 }

@@ -64,7 +64,8 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 					"not: %v\n%v\n%v", &found.Queries[i], a.Constraints, b.Constraints)
 			}
 			if reason != "" && mb.Match(q) {
-				t.Fatalf("%s, and this matches: %v\n%v", reason, &found.Queries[i], b.Constraints)
+				t.Fatalf("the rule is reported as unmatchable (%s), but matches %v\n%v",
+					reason, &found.Queries[i], b.Constraints)
 			}
 		}
 		if covers {

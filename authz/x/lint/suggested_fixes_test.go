@@ -62,7 +62,7 @@ func TestFixesResolveFindings(t *testing.T) {
 			for _, c := range changes {
 				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy,
 					name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy") {
-					t.Errorf("%s: the fix %q of\n%v\nchanges %v", file, f.Fix, f, c)
+					t.Errorf("%s: the fix %q of\n%v\nchanges an unrelated decision: %v", file, f.Fix, f, c)
 				}
 			}
 		}
@@ -112,7 +112,7 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 		out = append(out, string(d))
 	}
 	if !edited {
-		t.Fatalf("%v is in no document", f)
+		t.Fatalf("no document contains the object of finding %v is in no document", f)
 	}
 	return strings.Join(out, "\n---\n")
 }

@@ -27,7 +27,7 @@ func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 		}
 		if set, err := Load([]string{dir}, Options{SkipUnreadableInput: true}); err != nil ||
 			len(set.SkippedInputs) != 1 {
-			t.Errorf("%s, in a repository: %v", name, err)
+			t.Errorf("%s: Load() with SkipUnreadableInput = %v, want one skipped input", name, err)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 		}
 	}
 	if _, err := Load([]string{"-"}, Options{}); err == nil {
-		t.Error("no standard input, and no error")
+		t.Error(`Load("-") without standard input succeeded, want an error`)
 	}
 }
 
@@ -233,7 +233,8 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {
-		t.Errorf("with another version of the policy: %v", err)
+		t.Errorf(`Load() with a conflicting policy = with another version of the policy: %v, want "conflicts with `+
+			`the definition at"`, err)
 	}
 }
 
@@ -259,7 +260,8 @@ func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 	}
 	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})},
 		Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
-		t.Errorf("a mistake in what matters: %v", err)
+		t.Errorf(`Load() with a misspelled field = a mistake in what matters: %v, want "did you mean trustDomain?"`,
+			err)
 	}
 }
 

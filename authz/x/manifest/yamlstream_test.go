@@ -27,7 +27,7 @@ var fastParserTestCases = map[string]bool{
 func TestFastAndSlowYAMLParsingAgree(t *testing.T) {
 	for text, quick := range fastParserTestCases {
 		if got := checkFastAndSlowParsersAgree(t, text); got != quick {
-			t.Errorf("%q is read with one decoder: %v", text, got)
+			t.Errorf("%q uses the fast parser = %v, want %v", text, got, quick)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func checkFastAndSlowParsersAgree(t *testing.T, text string) (quick bool) {
 	}
 	want, errs := parseEachDocument("f", []byte(text))
 	if len(errs) > 0 || !reflect.DeepEqual(got, want) {
-		t.Errorf("%q together is\n%+v\nand one by one\n%+v, %v", text, got, want, errs)
+		t.Errorf("fast parse of %q =\n%+v\nwant the slow parser's\n%+v, %v", text, got, want, errs)
 	}
 	return true
 }

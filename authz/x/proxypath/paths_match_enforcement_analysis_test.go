@@ -52,8 +52,8 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 				})
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool { return e.Name == own })
 				if decides != enforces {
-					t.Fatalf("seed %d: policy %s/%s at %v: on the way %v, enforced there %v\n%s", seed, p.Namespace,
-						p.Name, own, decides, enforces, text)
+					t.Fatalf("seed %d: policy %s/%s at %v: on the path = %v, but enforced = %v\n%s",
+						seed, p.Namespace, p.Name, own, decides, enforces, text)
 				}
 				if decides {
 					counts[istio.ByZtunnel]++

@@ -55,7 +55,7 @@ func TestRequestHasAllAttributes(t *testing.T) {
 		t.Errorf("ToAuthzRequest() = %+v, %v, want a TCP connection without JWT metadata", r, err)
 	}
 	if _, err := (&query.Query{Path: "/%00"}).ToAuthzRequest(pathnorm.Base); err == nil {
-		t.Error("a NUL was taken")
+		t.Error("ToAuthzRequest() with an escaped NUL succeeded, want an error")
 	}
 }
 

@@ -116,7 +116,7 @@ func TestExplainDeniedRequests(t *testing.T) {
 				t.Errorf("Explain() = %s\nwant %s", got, c.want)
 			}
 			if w.Spent > c.clauses {
-				t.Errorf("looked at %d clauses of %d", w.Spent, c.clauses)
+				t.Errorf("Why() examined %d clauses, want at most %d", w.Spent, c.clauses)
 			}
 			if d := set.Decide(request); d != w.Decision {
 				t.Errorf("Decide() = %v, want the explained decision %v", d, w.Decision)
@@ -146,6 +146,7 @@ func TestExplanationLengthIsLimited(t *testing.T) {
 	}
 	w := set.Why(&authz.Request{HTTP: true, Method: "GET", Path: "/", Headers: h}, 1000)
 	if s := reasontext.Explain(w); len(s) > 2000 || w.Looked != 1000/21 {
-		t.Errorf("%d bytes, looked at %d policies: %s", len(s), w.Looked, s)
+		t.Errorf("Explain() = %d bytes about %d policies, want at most 2000 bytes and %v policies: %s",
+			len(s), w.Looked, 1000/21, s)
 	}
 }

@@ -421,6 +421,7 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 	}
 	if all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"},
 		"GET /adm\nGET /a"); len(all) != 1 || stats.UnparsedLines != 1 {
-		t.Errorf("a path that was cut off: %+v, %+v", all, stats)
+		t.Errorf("readLog() with a truncated path = a path that was cut off: %+v, %+v, want one entry and one "+
+			"unparsed line", all, stats)
 	}
 }

@@ -104,7 +104,7 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 		}
 	}
 	if allowed == 0 || allowed == len(found.Queries) {
-		t.Errorf("%d of %d are allowed", allowed, len(found.Queries))
+		t.Errorf("%d of %d generated requests are allowed, want some but not all", allowed, len(found.Queries))
 	}
 	t.Log(c)
 }

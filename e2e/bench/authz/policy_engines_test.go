@@ -35,6 +35,6 @@ func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 		t.Fatal("Decide() denied the request, want it allowed")
 	}
 	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {
-		t.Error("another policy matched")
+		t.Error("the last policy did not match, want it to decide")
 	}
 }

@@ -60,7 +60,7 @@ func TestReport(t *testing.T) {
 	}
 	for _, x := range results {
 		if !x.TargetMet {
-			t.Errorf("%s: %v was not met", x.Description, x.MeasuredValue)
+			t.Errorf("%s: measured %v, want the target met", x.Description, x.MeasuredValue)
 		}
 	}
 	var text strings.Builder

@@ -108,7 +108,8 @@ func TestClientAgainstXNet(t *testing.T) {
 		}
 	}
 	if len(k.responseStatuses) != requests || k.body.Len() != requests*size {
-		t.Errorf("got %d responses with %d bytes", len(k.responseStatuses), k.body.Len())
+		t.Errorf("got %d responses with %d bytes, want %v with %v",
+			len(k.responseStatuses), k.body.Len(), requests, requests*size)
 	}
 }
 

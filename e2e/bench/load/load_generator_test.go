@@ -81,8 +81,8 @@ func measureRequests(
 	}
 	if counted, served := int64(r.RequestCount), b.RequestCount(); counted > served-beforeRun ||
 		counted < (served-beforeWindow)/2 {
-		t.Errorf("%d requests counted; %d served, %d of them before the window", counted, served-beforeRun,
-			beforeWindow-beforeRun)
+		t.Errorf("%d requests counted; %d served, %d of them before the window, want the count to match the window",
+			counted, served-beforeRun, beforeWindow-beforeRun)
 	}
 	return r
 }
@@ -94,7 +94,8 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 		return load.RunClosedLoop(ctx, tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), w)
 	})
 	if b.TunnelCount() != 20 || b.ConnectionCount() != 2 || b.Err() != nil {
-		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), b.Err())
+		t.Errorf("got %d tunnels on %d connections, error %v, want 20 tunnels on 2 connections",
+			b.TunnelCount(), b.ConnectionCount(), b.Err())
 	}
 	if p50, p99 := r.Latency.Quantile(0.5), r.Latency.Quantile(0.99); p50 <= 0 || p99 < p50 {
 		t.Errorf("latency: p50 %v, p99 %v, want 0 < p50 <= p99", p50, p99)
@@ -113,7 +114,7 @@ func TestOpenLoopDoesNotExceedItsRate(t *testing.T) {
 		return load.RunOpenLoop(ctx, tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), rate, w)
 	})
 	if took := time.Since(began); took < (requests-1)*time.Second/rate {
-		t.Errorf("%d requests took only %v at %d per second", requests, took, rate)
+		t.Errorf("%d requests took %v, want no more than %d per second", requests, took, rate)
 	}
 }
 
@@ -133,7 +134,8 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p90 := r.Latency.Quantile(0.9); p90 < 800*time.Millisecond {
-		t.Errorf("p90 is %v; the last requests had waited for more than a second", p90)
+		t.Errorf("p90 = p90 is %v; the last requests had waited for more than a second, want at least 800ms of "+
+			"queueing", p90)
 	}
 }
 
@@ -144,7 +146,8 @@ func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 		return load.RunTunnelChurn(ctx, conns, 10, target.NewGetRequest("/", backend.DefaultBodyLength), w)
 	})
 	if b.TunnelCount() != b.RequestCount() {
-		t.Errorf("%d requests counted, %d served through %d tunnels", r.RequestCount, b.RequestCount(), b.TunnelCount())
+		t.Errorf("%d requests counted, %d served through %d tunnels, want one tunnel per request",
+			r.RequestCount, b.RequestCount(), b.TunnelCount())
 	}
 }
 
@@ -199,9 +202,8 @@ func TestConnectionChurnDialsPerRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r.RequestCount == 0 || b.ConnectionCount() != b.RequestCount() || b.TunnelCount() != b.RequestCount() {
-		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections", r.RequestCount,
-			b.RequestCount(),
-			b.TunnelCount(), b.ConnectionCount())
+		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections, want one connection per request",
+			r.RequestCount, b.RequestCount(), b.TunnelCount(), b.ConnectionCount())
 	}
 }
 
@@ -250,10 +252,10 @@ func TestBackendRejectsUnknownAuthority(t *testing.T) {
 	}
 	defer other.Close()
 	if _, err := other.OpenTunnel(); err == nil {
-		t.Error("a tunnel to another pod")
+		t.Error("OpenTunnel() to an unknown authority succeeded, want an error")
 	}
 	if b.Err() == nil {
-		t.Error("the backend has not noticed")
+		t.Error("the backend's Err() = nil, want an error about the authority")
 	}
 }
 

@@ -43,6 +43,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 	}
 	all.Wait()
 	if e.Err() != nil || b.TunnelCount() != conns || b.ConnectionCount() < 3 {
-		t.Errorf("%d tunnels on %d connections, error %v", b.TunnelCount(), b.ConnectionCount(), e.Err())
+		t.Errorf("got %d tunnels on %d connections, error %v, want %v tunnels on at least 3 connections",
+			b.TunnelCount(), b.ConnectionCount(), e.Err(), conns)
 	}
 }

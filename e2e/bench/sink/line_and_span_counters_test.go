@@ -22,7 +22,7 @@ func TestLinesCountsProcessOutput(t *testing.T) {
 	}
 	testutil.WaitFor(t, "all lines", func() bool { return l.Count() >= 100_000 })
 	if l.Count() != 100_000 || !strings.HasPrefix(l.FirstBytesReceived(), "1\n2\n3\n") {
-		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.FirstBytesReceived())
+		t.Errorf("counted %d lines that start with %.20q, want 100000 from 1", l.Count(), l.FirstBytesReceived())
 	}
 	l.Close()
 }

@@ -35,7 +35,7 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 		}
 	}
 	if filters < generatedSetCount {
-		t.Errorf("only %d filters in %d sets", filters, generatedSetCount)
+		t.Errorf("generated %d filters in %d sets, want at least one per set on average", filters, generatedSetCount)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestRequestsAreWellFormed(t *testing.T) {
 		}
 	}
 	if repeated < 100 || odd < 100 {
-		t.Errorf("%d repeated headers, %d requests beyond ASCII: too few to show anything", repeated, odd)
+		t.Errorf("generated %d repeated headers and %d non-ASCII requests, want at least 100 of each", repeated, odd)
 	}
 }
 
@@ -120,6 +120,6 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 		}
 	}
 	if matched < total/8 || matched > total*7/8 {
-		t.Errorf("a policy matches in %d of %d pairs", matched, total)
+		t.Errorf("a policy matches in %d of %d pairs, want between 1/8 and 7/8", matched, total)
 	}
 }

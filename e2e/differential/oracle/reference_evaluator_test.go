@@ -47,7 +47,8 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 			}
 			all := oracle.Decide(s, view, oracle.AllDeviations)
 			if ours != all {
-				t.Fatalf("stream %d: authz %+v, oracle %+v\n%s\n%v", i, ours, all, describeRequest(view, c), s.Filters)
+				t.Fatalf("stream %d: Decide() = %+v, want the oracle's %+v\n%s\n%v",
+					i, ours, all, describeRequest(view, c), s.Filters)
 			}
 			for e := range oracle.EnvoyDeviationDescriptions {
 				if oracle.Decide(s, view, oracle.AllDeviations&^e) != all {
@@ -58,7 +59,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 	}
 	for e, name := range oracle.EnvoyDeviationDescriptions {
 		if changed[e] == 0 {
-			t.Errorf("no pair shows the exception: %s", name)
+			t.Errorf("no generated pair exercises the exception no pair shows the exception: %s", name)
 		}
 	}
 }
@@ -79,6 +80,6 @@ func TestInlineHeadersMatchAuthz(t *testing.T) {
 		}
 	}
 	if authz.OneLine("cookie") || authz.OneLine("x-a") || !authz.OneLine("User-Agent") {
-		t.Error("authz.OneLine is wrong")
+		t.Error("authz.OneLine() of cookie, x-a and User-Agent is not false, false and true")
 	}
 }

@@ -71,14 +71,14 @@ func TestToAuthzRequest(t *testing.T) {
 		}
 	}
 	if _, ok := view.Headers.Header("x-a", 2); ok {
-		t.Error("a third x-a")
+		t.Error(`Header("x-a", 2) found a third value, want two`)
 	}
 	if v, ok := view.FilterState.FilterState(authz.PeerPrincipal); !ok || v != "spiffe://x" {
 		t.Errorf("peer principal = principal %q, want spiffe://x", v)
 	}
 	r.RequestTarget = "/%00"
 	if _, ok := r.ToAuthzRequest(c, 80); ok {
-		t.Error("an escaped NUL can be normalised")
+		t.Error("ToAuthzRequest() with an escaped NUL succeeded, want false")
 	}
 }
 

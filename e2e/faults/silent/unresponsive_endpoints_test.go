@@ -154,7 +154,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 				slow[s] = slowFraction
 			})
 			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
-				t.Errorf("%.2f %% of our requests are slow, %.2f %% of Envoy's", 100*ours, 100*theirs)
+				t.Errorf("%.2f%% of the waypoint's requests are slow, want less than 0.5%% and less than Envoy's "+
+					"%.2f%%", 100*ours, 100*theirs)
 			}
 			testutil.WaitFor(t, "the recovered endpoints to be used again", func() bool {
 				if countUnresponsiveEndpoints(t, lab.Waypoint) == 0 {

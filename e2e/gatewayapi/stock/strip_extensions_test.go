@@ -48,8 +48,8 @@ func TestStripIstioExtensions(t *testing.T) {
 	}
 	for _, gone := range []string{"istio.stats", "io.istio.http.peer_metadata", "istio.hashable_string"} {
 		if !strings.Contains(before, gone) || strings.Contains(after, gone) {
-			t.Errorf("%s: in what istiod sends: %v, in what Envoy gets: %v", gone, strings.Contains(before, gone),
-				strings.Contains(after, gone))
+			t.Errorf("%s present before stripping = %v and after = %v, want true and false",
+				gone, strings.Contains(before, gone), strings.Contains(after, gone))
 		}
 	}
 	for _, kept := range []string{
@@ -71,9 +71,9 @@ func TestRewriteBootstrap(t *testing.T) {
 		t.Errorf("rewritten agent address and bootstrap = %s, %s, %v, want %s", agent, bootstrap, err, want)
 	}
 	if _, _, err := rewriteBootstrap([]byte(`{}`)); err == nil {
-		t.Error("a bootstrap without the agent's socket was taken")
+		t.Error("rewriteBootstrap() without the agent's socket succeeded, want an error")
 	}
 	if _, err := runPlainEnvoy([]string{"-c", os.DevNull}); err == nil {
-		t.Error("an empty bootstrap was taken")
+		t.Error("runPlainEnvoy() with an empty bootstrap succeeded, want an error")
 	}
 }

@@ -106,7 +106,8 @@ func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
 		c.availableBytes -= 1000
 		if n := c.recordBytesRead(1000); n > 0 {
 			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 || c.availableBytes != StreamWindowBytes {
-				t.Errorf("credit for %d bytes; the window is %d", n, c.availableBytes)
+				t.Errorf("WINDOW_UPDATE = %d bytes with a window of %d, want about a third and a full window",
+					n, c.availableBytes)
 			}
 			return
 		}
@@ -142,7 +143,8 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	left := c.recvWindow.availableBytes + c.recvWindow.bytesAwaitingWindowUpdate
 	c.mu.Unlock()
 	if left != ConnWindowBytes {
-		t.Errorf("%d bytes have not been given back", ConnWindowBytes-left)
+		t.Errorf("%d bytes have not been given back bytes of the window were not released, want 0",
+			ConnWindowBytes-left)
 	}
 }
 

@@ -61,7 +61,7 @@ func TestContextSwitchesCountSleeps(t *testing.T) {
 	}
 	// On a busy machine, a timer can expire before the thread goes to sleep.
 	if got := after.Voluntary - before.Voluntary; got < sleeps/4 {
-		t.Errorf("got %d voluntary context switches after %d sleeps", got, sleeps)
+		t.Errorf("got %d voluntary context switches after %d sleeps, want at least a quarter as many", got, sleeps)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 	if b[0] != 1 || m.PeakResidentBytes < size || m.ResidentBytes < size || m.AnonymousBytes < size ||
 		m.AnonymousBytes > m.ResidentBytes ||
 		m.ResidentBytes > m.PeakResidentBytes {
-		t.Errorf("%+v with %d bytes in use", m, size)
+		t.Errorf("MemoryOf() = %+v, want consistent values of at least %d bytes", m, size)
 	}
 	if err := proxyproc.ResetPeakMemory(os.Getpid()); err != nil {
 		t.Error(err)

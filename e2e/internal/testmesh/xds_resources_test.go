@@ -51,7 +51,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 		"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
 	} {
 		if strings.Contains(string(text), no) {
-			t.Errorf("%s is still there", no)
+			t.Errorf("the bootstrap contains %s is still there, want it omitted", no)
 		}
 	}
 	for _, yes := range []string{
@@ -79,10 +79,10 @@ func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
 	for name, p := range rules.Policies {
 		last := name == "ns[default]-policy[allow-get]-rule[0]"
 		if got := strings.Contains(string(p), `"`+ClientSPIFFE+`"`); got != last {
-			t.Errorf("%s names the client: %v", name, got)
+			t.Errorf("%s names the client = %v, want %v", name, got, last)
 		}
 		if got := strings.Contains(string(p), "/elsewhere/"); got == last {
-			t.Errorf("%s is about another path: %v", name, got)
+			t.Errorf("%s matches another path = %v, want %v", name, got, !last)
 		}
 	}
 }
@@ -106,13 +106,13 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 		}
 		if got := strings.Contains(string(text),
 			"explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
-			t.Errorf("port %d: the pod gets HTTP/2: %v", port, got)
+			t.Errorf("port %d: upstream uses HTTP/2 = %v, want %v", port, got, !got)
 		}
 		for _, no := range map[PortProtocol][]string{
 			TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"},
 		}[port] {
 			if strings.Contains(string(text), no) {
-				t.Errorf("port %d: %s is still there", port, no)
+				t.Errorf("port %d: the resources contain %s, want it omitted", port, no)
 			}
 		}
 	}

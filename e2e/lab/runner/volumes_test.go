@@ -49,10 +49,10 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := read("root.pem"); got != "two" {
-		t.Errorf("after the update: %q", got)
+		t.Errorf(`root.pem after the update = after the update: %q, want "two"`, got)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "..1")); !os.IsNotExist(err) {
-		t.Errorf("the old version is still there: %v", err)
+		t.Errorf("Stat() of the old version = the old version is still there: %v, want ErrNotExist", err)
 	}
 }
 

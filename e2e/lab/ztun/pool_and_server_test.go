@@ -96,7 +96,7 @@ func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 	}
 	// One reused tunnel and three short ones.
 	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientSPIFFEID {
-		t.Errorf("the server saw %q", peers)
+		t.Errorf("PeerIdentities() = the server saw %q, want four, starting with the client", peers)
 	}
 	if _, all := p.ConnCounts(); all != 1 {
 		t.Errorf("%d connections for one client, want 1", all)
@@ -133,7 +133,7 @@ func TestWrongPeerIdentityIsRejected(t *testing.T) {
 	}
 	stranger := newTestCA(t).issue(clientSPIFFEID)
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
-		t.Error("a client and a server of different meshes have talked")
+		t.Error("Connect() between different meshes succeeded, want an error")
 	}
 	stranger.Roots = m.issue(clientSPIFFEID).Roots // now only the server can reject its peer
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
@@ -166,7 +166,7 @@ func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 		if _, all := p.ConnCounts(); all != i/hbonepeer.MaxTunnelsPerConn+1 {
-			t.Fatalf("%d connections for %d tunnels", all, i+1)
+			t.Fatalf("got %d connections for %d tunnels, want %v", all, i+1, i/hbonepeer.MaxTunnelsPerConn+1)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the GOAWAY was not noticed")
+			t.Fatal("timed out waiting for the pool to handle the GOAWAY")
 		}
 	}
 	other, err := p.Connect(context.Background(), "10.0.0.1:80")

@@ -360,7 +360,8 @@ func readFaultCases(t *testing.T) (all []faultCase) {
 		if line := lines.Text(); line != "" && !strings.HasPrefix(line, "#") {
 			parts := strings.Split(line, " | ")
 			if len(parts) != 4 {
-				t.Fatalf("testdata/faults.txt: %q is not “name | kind | what | flags”", line)
+				t.Fatalf("testdata/faults.txt: got line testdata/faults.txt: %q is not “name | kind | what | flags”, "+
+					`want "name | kind | what | flags"`, line)
 			}
 			all = append(all, faultCase{parts[0], parts[1], parts[2], parts[3]})
 		}
@@ -532,7 +533,7 @@ func compareFaultLogs(
 			if *printDifferences {
 				fmt.Printf("%s | %s | %s | %s\n", f.name, op, x, y)
 			} else {
-				t.Errorf("%s: %s: Envoy logs %s, we %s", f.name, op, x, y)
+				t.Errorf("%s: %s = %s, want Envoy's %s", f.name, op, y, x)
 			}
 		}
 	}

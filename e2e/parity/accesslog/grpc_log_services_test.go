@@ -266,7 +266,7 @@ func compareLogServiceEntries(
 				if *printDifferences {
 					fmt.Printf("%s | %s.%s | %s | %s\n", f.name, logger, path, a, b)
 				} else {
-					t.Errorf("%s: %s.%s: Envoy sends %s, we %s", f.name, logger, path, a, b)
+					t.Errorf("%s: %s.%s = %s, want Envoy's %s", f.name, logger, path, b, a)
 				}
 			}
 		}

@@ -81,8 +81,8 @@ func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 					t.Errorf("%s of %s: Envoy logged no line, want one", shape, name)
 				}
 				if envoyLine != waypointLine {
-					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit,
-						envoyLine, waypointLine)
+					t.Errorf("%s of %s, omit_empty_values %v:\ngot  %s\nwant %s",
+						shape, name, omit, waypointLine, envoyLine)
 					break // other requests likely differ in the same way
 				}
 			}

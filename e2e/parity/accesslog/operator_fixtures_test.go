@@ -91,7 +91,7 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 				names, into = rest, f.waypointValueByRequest
 			}
 			if !ok {
-				t.Fatalf("%s:%d: %q is not “requests: value”", operatorFixtureFile, i+1, inner)
+				t.Fatalf(`%s:%d: got line %q, want "requests: value"`, operatorFixtureFile, i+1, inner)
 			}
 			for name := range strings.SplitSeq(names, " ") {
 				into[name] = value

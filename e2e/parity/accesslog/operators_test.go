@@ -191,7 +191,7 @@ func compareFormatOperatorValues(
 				// Control characters differ, as described in
 				// docs/reference/envoy-differences.md.
 				if a != b && (logEncodings[i].json || f.format != "%QUERY_PARAM(ctl)%") {
-					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logEncodings[i].name, a, b)
+					t.Errorf("%s of %s as %s = %s, want Envoy's %s", f.format, name, logEncodings[i].name, b, a)
 					break // other requests likely differ in the same way
 				}
 			}

@@ -51,7 +51,7 @@ func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRec
 	mux.HandleFunc("POST /api/v2/spans", func(w http.ResponseWriter, r *http.Request) {
 		var list []zipkinSpan
 		if err := json.NewDecoder(r.Body).Decode(&list); err != nil {
-			t.Errorf("%s sends what is no Zipkin JSON: %v", s.Name, err)
+			t.Errorf("%s sent invalid Zipkin JSON: %v", s.Name, err)
 		}
 		for i := range list {
 			n := list[i].toSpan()
@@ -67,7 +67,7 @@ func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRec
 			err = proto.Unmarshal(body, m)
 		}
 		if err != nil {
-			t.Errorf("%s sends what is no OTLP: %v", s.Name, err)
+			t.Errorf("%s sent invalid OTLP: %v", s.Name, err)
 		}
 		recordOTLPSpans(m, rec, r.Host+r.URL.String())
 		w.Header().Set("Content-Type", "application/x-protobuf")

@@ -83,7 +83,7 @@ func TestTracesMatchEnvoy(t *testing.T) {
 		if *printDifferences {
 			fmt.Println(strings.Join(d[:], " | "))
 		} else {
-			t.Errorf("%s: %s: Envoy has %s, we %s", d[0], d[1], d[2], d[3])
+			t.Errorf("%s: %s = %s, want Envoy's %s", d[0], d[1], d[3], d[2])
 		}
 	}
 	known.CheckAllSeen(t)

@@ -39,7 +39,7 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		}
 		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok ||
 			checked != want {
-			t.Fatalf("seed %d: %q with exit code %d\n%s", seed, check.Decision, checked, text)
+			t.Fatalf("seed %d: exit code for decision %q = %d, want %v\n%s", seed, check.Decision, checked, want, text)
 		}
 		if got := decisionFromProxies(explain); got != "" && got != explain.Decision {
 			t.Fatalf("seed %d: decision = %s, want the proxies' decision %s\nwaypoint authz explain %q\n%s",

@@ -58,7 +58,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 		filters := mustRunAuthz(t, firstPolicies, "convert", "-f", "-")
 		recoveredYAML := mustRunAuthz(t, filters, "convert", "-f", "-")
 		if again := mustRunAuthz(t, recoveredYAML, "convert", "-f", "-"); !bytes.Equal(again, filters) {
-			t.Errorf("%s: filters\n%s\nand after one more round\n%s", file, filters, again)
+			t.Errorf("%s: filters after a round trip:\n%s\nwant\n%s", file, again, filters)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestLintSARIFOutput(t *testing.T) {
 			t.Errorf("%s is at %s:%d, want an escaped URI and line 4 or later", *r.RuleID, uri, *at.Region.StartLine)
 		}
 		if rule := report.Runs[0].Tool.Driver.Rules[r.RuleIndex]; *rule.ID != *r.RuleID {
-			t.Errorf("finding of %s names the rule %s", *r.RuleID, *rule.ID)
+			t.Errorf("the rule index of finding %s refers to %s, want the same rule", *r.RuleID, *rule.ID)
 		}
 	}
 	if !levels["error"] || !levels["note"] {
@@ -80,7 +80,7 @@ func TestLintSARIFOutput(t *testing.T) {
 		`[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])
 	if out, code := runForStdout(t, "lint", "good.yaml", "-o", "sarif"); code != exitOK ||
 		!strings.Contains(out, `"results": []`) {
-		t.Errorf("a policy without mistakes: exit code %d, %s", code, out)
+		t.Errorf("lint of a valid policy: exit code = %d, want 0 and no results: %s", code, out)
 	}
 }
 
@@ -93,11 +93,11 @@ func TestLintGitHubAndGitLabOutput(t *testing.T) {
 	out, _ := runForStdout(t, "lint", "a,b.yaml", "-o", "github")
 	for line := range strings.Lines(out) {
 		if !strings.HasPrefix(line, "::") || !strings.Contains(line, " file=a%2Cb.yaml,line=") {
-			t.Errorf("not an annotation: %s", line)
+			t.Errorf("output line = %q, want an annotation with an escaped file name", line)
 		}
 	}
 	if !strings.Contains(out, "%25") {
-		t.Error("a percent sign is not escaped:", out)
+		t.Errorf("output = %q, want the percent sign escaped", out)
 	}
 	out, _ = runForStdout(t, "lint", "a,b.yaml", "-o", "gitlab")
 	var issues []gitLabIssue
@@ -129,7 +129,7 @@ spec:
 	}
 	for line := range strings.Lines(out) {
 		if strings.HasPrefix(line, "| ") && strings.Count(strings.ReplaceAll(line, `\|`, ""), "|") != 6 {
-			t.Errorf("not a row of five cells: %s", line)
+			t.Errorf("table row = %q, want five cells", line)
 		}
 	}
 }

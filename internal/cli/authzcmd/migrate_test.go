@@ -70,7 +70,8 @@ func TestMigrateCommandOutput(t *testing.T) {
 				t.Errorf("exit code %d, want %d and %q in:\n%s", code, tt.code, tt.want, out)
 			}
 			if _, err := os.Stat(dir); (err == nil) != (tt.code != 2) {
-				t.Errorf("output directory after exit code %d: %v", code, err)
+				t.Errorf("Stat() of the output directory after exit code %d = %v, want it to exist unless the code "+
+					"is 2", code, err)
 			}
 		})
 	}
@@ -84,7 +85,7 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	var report struct{ Differences, Steps []any }
 	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 ||
 		len(report.Steps) != 5 {
-		t.Fatalf("exit code %d, error %v:\n%s", code, err, out)
+		t.Fatalf("exit code = %d (decoding error: %v), want 1 with one difference and five steps:\n%s", code, err, out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")
 	if err := os.WriteFile(file, []byte("edited"), 0o600); err != nil {
@@ -92,6 +93,6 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	}
 	out, code = runMigrate(t, mesh, dir)
 	if text, err := os.ReadFile(file); err != nil || code != 2 || string(text) != "edited" {
-		t.Errorf("exit code %d, file %q, error %v:\n%s", code, text, err, out)
+		t.Errorf("exit code = %d, file = %q, %v, want 2 and the edit kept:\n%s", code, text, err, out)
 	}
 }

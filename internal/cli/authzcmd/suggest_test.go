@@ -76,7 +76,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 			t.Errorf("seed %d: lint rejects the suggested policies:\n%s%s", seed, found, out)
 		}
 		if !strings.Contains(out, "#   1 request: PATCH /admin from cluster.local/ns/web/sa/stranger") {
-			t.Errorf("seed %d: the odd request is not named:\n%s", seed, out)
+			t.Errorf("seed %d: the output does not list the rare request:\n%s", seed, out)
 		}
 		if replayed, _ := runAuthz(t, "replay", "-f", policies,
 			access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {

@@ -83,7 +83,7 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 		}
 	}
 	if allowed == 0 || denied == 0 {
-		t.Errorf("%d are allowed, %d denied", allowed, denied)
+		t.Errorf("the plan has %d allowed and %d denied requests, want some of each", allowed, denied)
 	}
 	for _, r := range mustPlan(t, Options{ProbeServices: []string{"Service/shop/probe"}}).Requests {
 		if r.Service != "Service/shop/probe" {

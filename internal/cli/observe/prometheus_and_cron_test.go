@@ -38,7 +38,8 @@ func TestParseResponse(t *testing.T) {
 		if tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings) ||
 			tt.err != "" &&
 				(err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errQueryTooLarge) != tt.split) {
-			t.Errorf("%d %s: got %v, warnings %q, error %v", tt.status, tt.body, result, warnings, err)
+			t.Errorf("parseResponse(%d, %s) = %v, %q, %v, want %v warnings and error %q",
+				tt.status, tt.body, result, warnings, err, tt.warnings, tt.err)
 		}
 	}
 }

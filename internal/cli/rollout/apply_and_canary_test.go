@@ -203,7 +203,8 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	steps, _, err := DeleteSteps(f, "waypoint")
 	if got := loses(f, steps); err != nil ||
 		!strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
-		t.Errorf("the namespace's waypoint is deleted, and loses %s, %v", got, err)
+		t.Errorf("unenforced policies after deleting the namespace's waypoint = the namespace's waypoint is deleted, "+
+			"and loses %s, %v, want shop/read for shop/cart", got, err)
 	}
 	if got := mutatingCommands(steps); !strings.Contains(got,
 		"label namespace shop --overwrite istio.io/use-waypoint-") {

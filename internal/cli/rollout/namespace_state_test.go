@@ -109,7 +109,8 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		err := RunKubectlSteps(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
 		calls, readErr := os.ReadFile(log)
 		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
-			t.Errorf("step %d fails: %v, %v, and these were done:\n%s", i, err, readErr, calls)
+			t.Errorf("with step %d failing: errors = %v, %v, want an error and no later step; calls:\n%s",
+				i, err, readErr, calls)
 		}
 	}
 }

@@ -173,7 +173,8 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 			again, _, err := Apply(interrupted, o)
 			if got := stateAfterSteps(t, interrupted, again).formatWaypointsOfTestService(); err != nil ||
 				!strings.HasSuffix(c.want, "| "+got) {
-				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
+				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v), want the final state of %q",
+					c.percent, i, got, err, c.want)
 			}
 		}
 		f = stateAfterSteps(t, f, steps)

@@ -57,7 +57,8 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(resp.GetCertChain()) != 2 || resp.GetCertChain()[1] != string(c.RootPEM()) {
-		t.Fatalf("the chain is leaf and root: %d elements", len(resp.GetCertChain()))
+		t.Fatalf("the chain has the chain is leaf and root: %d elements certificates, want the leaf and the root",
+			len(resp.GetCertChain()))
 	}
 	block, _ := pem.Decode([]byte(resp.GetCertChain()[0]))
 	leaf, err := x509.ParseCertificate(block.Bytes)

@@ -95,7 +95,7 @@ func TestXDSResourcesMatchIstiod(t *testing.T) {
 		}
 		for _, name := range got.Names(typeURL) {
 			if want[name] == nil {
-				t.Errorf("%s %s: istiod sends no such", typeURL, name)
+				t.Errorf("the demo sends %s %s, which istiod does not", typeURL, name)
 			}
 		}
 	}

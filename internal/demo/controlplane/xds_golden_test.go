@@ -22,7 +22,7 @@ import (
 func TestBuildMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) < 2 {
-		t.Fatal("fixtures are missing", err)
+		t.Fatalf("found %v fixtures (error: %v), want at least two", len(files), err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {

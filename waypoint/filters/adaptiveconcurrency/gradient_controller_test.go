@@ -53,15 +53,15 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 		}
 		synctest.Wait()
 		if f.controller.concurrencyLimit < 8 || f.controller.concurrencyLimit > 40 {
-			t.Errorf("the limit is %v", f.controller.concurrencyLimit)
+			t.Errorf("concurrency limit = the limit is %v, want 8 to 40", f.controller.concurrencyLimit)
 		}
 		if served < 7_000 || rejected < 7_000 {
-			t.Errorf("%d were served, and %d refused", served, rejected)
+			t.Errorf("served %d and rejected %d requests, want at least 7000 of each", served, rejected)
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if f.controller.inFlightRequests != 0 {
-			t.Errorf("%v are still under way", f.controller.inFlightRequests)
+			t.Errorf("%v are still under way requests are in flight, want 0", f.controller.inFlightRequests)
 		}
 	})
 }
@@ -83,6 +83,6 @@ func TestFastServiceReachesMaxLimit(t *testing.T) {
 		g.release(now.Add(-5*time.Millisecond), now, true)
 	}
 	if g.concurrencyLimit != 50 {
-		t.Errorf("the limit is %v", g.concurrencyLimit)
+		t.Errorf("concurrency limit = the limit is %v, want 50", g.concurrencyLimit)
 	}
 }

@@ -66,11 +66,11 @@ func TestRejectsUntilFailuresExpire(t *testing.T) {
 			return n
 		}
 		if n := countRejected(200); n != 0 {
-			t.Errorf("%d of a good service", n)
+			t.Errorf("rejected %d of a good service requests to a healthy service, want 0", n)
 		}
 		time.Sleep(11 * time.Second)
 		if n := countRejected(503); n < 500 || n > 900 {
-			t.Errorf("%d of a bad one", n)
+			t.Errorf("rejected %d of a bad one requests to a failing service, want 500 to 900", n)
 		}
 		time.Sleep(11 * time.Second)
 		if n := countRejected(404); n != 0 {

@@ -68,7 +68,7 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 				return
 			}
 			if user, _ := x.Request.Get("x-user"); action != filter.Continue || user != c.user {
-				t.Errorf("action %v, user %q, reply %+v", action, user, r)
+				t.Errorf("action %v, user %q, reply %+v, want Continue and user %q", action, user, r, c.user)
 			}
 		})
 	}
@@ -94,7 +94,8 @@ func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 		}
 		name := x.Metadata.Get("basic", "username").GetStringValue()
 		if (name == "ann") != (authorization == basicAuthHeader("ann:secret")) {
-			t.Errorf("%q: the metadata names %q", authorization, name)
+			t.Errorf(`authorization %q: username metadata = %q, want "ann" only for valid credentials`,
+				authorization, name)
 		}
 	}
 }

@@ -92,11 +92,12 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 	outerChain := p.Listeners[0].Chain
 	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
-		t.Fatalf("connect_terminate has %s", got)
+		t.Fatalf("filters of connect_terminate = connect_terminate has %s, want peer metadata and connect_authority",
+			got)
 	}
 	internalListener := p.Clusters["main_internal"].InternalListener
 	if internalListener == nil {
-		t.Fatal("main_internal leads nowhere")
+		t.Fatal("found no main_internal listener")
 	}
 
 	hbone := filter.Conn{TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
@@ -129,12 +130,12 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	c := tunnel(vip + ":5000")
 	chain := internalListener.Lookup("", c.LocalAddr).ForProtocol(compiled.HTTP11)
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
-		t.Fatalf("port 5000 leads to %q", chain.Name)
+		t.Fatalf("chain for port 5000 = port 5000 leads to %q, want the HTTP chain of the VIP", chain.Name)
 	}
 	if got := httpFilterNames(chain); got !=
 		"envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors "+
 			"waypoint_upstream_peer_metadata istio.stats" {
-		t.Errorf("the chain has %s", got)
+		t.Errorf("HTTP filters = the chain has %s, want rbac, grpc_stats, fault, cors, peer metadata and stats", got)
 	}
 	for method, want := range map[string]string{"GET": "", "POST": "rbac_access_denied_matched_policy[none]"} {
 		x := NewExchangeOnConn(c, method, "/hello")
@@ -169,7 +170,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		t.Errorf("TCP denial details = TCP: %q, want rbac_access_denied_matched_policy[none]", denied)
 	}
 	if c.ClientWorkload != sampleClientWorkload {
-		t.Errorf("the client is %+v", c.ClientWorkload)
+		t.Errorf("ClientWorkload = the client is %+v, want the sample client", c.ClientWorkload)
 	}
 
 	var text strings.Builder
@@ -193,7 +194,7 @@ func TestNilConfigIsRejected(t *testing.T) {
 	filters, _ := newTestRegistry()
 	for name, c := range filters.HTTP {
 		if f, err := c.New("n", nil); err == nil {
-			t.Errorf("%s compiles a configuration of another type to %T", name, f)
+			t.Errorf("%s: New() with a nil config = %T, want an error", name, f)
 		}
 	}
 }

@@ -142,7 +142,7 @@ func TestRateLimitsAllowAndRejectRequests(t *testing.T) {
 						d, _ := time.ParseDuration(text)
 						time.Sleep(d)
 					} else if spec, want, _ := strings.Cut(step, "=> "); sendRequest(f, spec) != want {
-						t.Fatalf("step %d (%s) has another result", i, step)
+						t.Fatalf("step %d (%s): got another result, want %q", i, step, want)
 					}
 				}
 			})
@@ -187,7 +187,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	}
 	if all := r.eventLog.Summaries(); len(all) != 1 || all[0].Count != 2 ||
 		!strings.Contains(fmt.Sprint(all[0].LatestSampleEvent), "sa/front exceeded the rate limit trial") {
-		t.Errorf("got the events %+v", all)
+		t.Errorf("events = got the events %+v, want two dry-run events for sa/front", all)
 	}
 	runtime.KeepAlive(f)
 }

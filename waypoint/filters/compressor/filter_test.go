@@ -83,7 +83,7 @@ func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 	}
 	callFinishOnFilters(chain, x)
 	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
-		t.Errorf("the next request finds %v", dirty)
+		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
 	}
 }
 
@@ -168,7 +168,8 @@ func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 		buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`),
 	}
 	if _, h := roundTrip(t, both, "zstd,gzip", 1000); headerValue(h, "content-encoding") != "gzip" {
-		t.Errorf("of two that are preferred, %q is taken and not the client's last", headerValue(h, "content-encoding"))
+		t.Errorf("encoding for two preferred codings = of two that are preferred, %q is taken and not the client's "+
+			"last, want the client's last, gzip", headerValue(h, "content-encoding"))
 	}
 	prefers := []filter.HTTPFilter{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
 	if _, h := roundTrip(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || headerValue(h, "content-encoding") != "zstd" {
@@ -237,6 +238,7 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
 	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
 		len(GetFakeCallbacks(x).BodyFilters) > 0 {
-		t.Errorf("without the library: notes %q, %v", IgnoredSettingWarnings(f), h.All())
+		t.Errorf("without the library: warnings = %q, headers = %v, want one warning and no compression",
+			IgnoredSettingWarnings(f), h.All())
 	}
 }

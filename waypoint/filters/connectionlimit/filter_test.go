@@ -17,7 +17,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	connect := func(id uint64) *filter.Denial { return f.Connect(&filter.Conn{ID: id}) }
 	end := func(id uint64) { f.ReportTCPSession(&telemetry.Record{ConnectionID: id}, filter.SessionClosed) }
 	if connect(1) != nil || connect(2) != nil {
-		t.Fatal("two may be open")
+		t.Fatal("Connect() within the limit of two was denied, want it allowed")
 	}
 	d := connect(3)
 	if d == nil || d.TerminationDetails != "over_connection_limit" || d.CloseDelay.Seconds() != 1 {

@@ -118,7 +118,7 @@ func TestDecompressBody(t *testing.T) {
 				decompressed, _ := c.startRequest(t, budget, bytes.NewReader(tt.input))
 				got, err := io.ReadAll(decompressed)
 				if budget.HeldBytes() != 0 {
-					t.Errorf("%d bytes are still reserved", budget.HeldBytes())
+					t.Errorf("%d bytes are still reserved, want 0", budget.HeldBytes())
 				}
 				if limit := defaultMaxInflateRatio*len(tt.input) + defaultChunkSize; len(got) > limit {
 					t.Errorf("got %d bytes, want at most %d", len(got), limit)
@@ -215,10 +215,10 @@ func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 			t.Errorf(`%s: Read = %q, %v, want "event"`, c.name, p[:n], err)
 		}
 		if budget.HeldBytes() == 0 {
-			t.Errorf("%s: no memory is reserved", c.name)
+			t.Errorf("%s: no memory is reserved: HeldBytes() = 0, want a reservation", c.name)
 		}
 		if callbacks.EndRequest(); budget.HeldBytes() != 0 {
-			t.Errorf("%s: %d bytes are still reserved", c.name, budget.HeldBytes())
+			t.Errorf("%s: %d bytes are still reserved, want 0", c.name, budget.HeldBytes())
 		}
 		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {
 			t.Errorf("%s: got %v, want the error of the source", c.name, err)

@@ -271,7 +271,7 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 		}
 		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers,
 			headersToRemoveHeader) {
-			t.Errorf("%d: the client gets%s", status, headers)
+			t.Errorf("status %d: reply headers =%s, want no %v", status, headers, headersToRemoveHeader)
 		}
 	}
 }

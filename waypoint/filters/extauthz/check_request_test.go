@@ -40,7 +40,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 			t.Fatalf("%s: Request() replied %+v, want Continue", config, x.TakePendingLocalReply())
 		}
 		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
-			t.Errorf("policy took from %v to %v", r.PolicyStart, r.PolicyEnd)
+			t.Errorf("policy time = %v to %v, want an interval that starts after 1s", r.PolicyStart, r.PolicyEnd)
 		}
 		checks := w.requests()
 		a := checks[len(checks)-1].GetAttributes()
@@ -218,7 +218,7 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 			t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
 		}
 		if n := GetFakeCallbacks(x).ClearRouteCalls; n != want {
-			t.Errorf("%s: chosen anew %d times", config, n)
+			t.Errorf("%s: ClearRouteCalls = %d, want %v", config, n, want)
 		}
 	}
 }
@@ -240,10 +240,10 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 			t.Errorf("New() with a %T makes a filter of connections config succeeded, want an error", other)
 		}
 		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(other); err == nil {
-			t.Errorf("%T is taken at a route", other)
+			t.Errorf("NewPerRouteConfig(%T is taken at a route) succeeded, want an error", other)
 		}
 	}
 	if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
-		t.Error("an empty configuration is taken at a route")
+		t.Error("NewPerRouteConfig() with an empty config succeeded, want an error")
 	}
 }

@@ -60,7 +60,7 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		}
 		if got := filterWithHTTPService(t, service,
 			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {
-			t.Errorf("%d, failure_mode_allow: passed %v", status, got)
+			t.Errorf("status %d with failure_mode_allow: allowed = %v, want %v", status, got, want.passesOpen)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestHeadersToRemove(t *testing.T) {
 		}
 		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
 			[]string{"x-kept"}) {
-			t.Errorf("%s: the endpoint gets %v", name, left)
+			t.Errorf("%s: forwarded headers = %v, want only x-kept", name, left)
 		}
 	}
 }
@@ -153,7 +153,8 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		w.setResponse(`{"ok_response":{}}`)
 		x.Request.Path = "/second"
 		if f.Request(x) != filter.Continue || cookie() != "" {
-			t.Errorf("%s: the second client gets the first one's cookie", name)
+			t.Errorf("%s: the second client gets the first one's cookie: the second request stopped or got the first "+
+				"one's cookie, want neither", name)
 		}
 		if x.FilterPrivateData(f) != nil {
 			t.Errorf("%s: something is left of the request: private data remains after the request, want none", name)
@@ -242,7 +243,8 @@ func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("config %q: Request() = %v, want %v", config, got, want)
 		} else if got == filter.Stop && x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
-			t.Errorf("%s: refused for another reason", config)
+			t.Errorf("%s: refused for another reason: the reply has other details, want %v",
+				config, responseCodeDetailsInvalid)
 		}
 	}
 }
@@ -290,7 +292,7 @@ func TestEachOutcomeIsCountedOnce(t *testing.T) {
 			if n, _ := w.stats.Lookup("http.ext_authz." + name); n == 1 {
 				got = append(got, name)
 			} else if n != 0 {
-				t.Errorf("%s is counted %d times", name, n)
+				t.Errorf("counter %s = %d, want 0 or 1", name, n)
 			}
 		}
 		if s := strings.Join(got, " "); s != c.counted {

@@ -232,7 +232,7 @@ func TestShadowMode(t *testing.T) {
 			t.Errorf("%s: recorded decision = %+v, want no verdict", c.response, x.Record.Authz)
 		}
 		if user, _ := x.Request.Get("x-user"); (user == "joe") != strings.Contains(c.response, "joe") {
-			t.Errorf("%s: x-user is %q", c.response, user)
+			t.Errorf("%s: x-user = %q, want it set only by the response", c.response, user)
 		}
 	}
 	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
@@ -326,7 +326,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	x := New("POST", "/")
 	GetFakeCallbacks(x).ReadErr = errors.New("gone")
 	if f.Request(x) != filter.Abandon || len(w.requests()) > 0 {
-		t.Error("a body that cannot be read")
+		t.Error("Request() with an unreadable body did not return Abandon without a check")
 	}
 	x = New("POST", "/")
 	GetFakeCallbacks(x).Body = make([]byte, 100)
@@ -390,6 +390,6 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
-		t.Error("another policy is no other question")
+		t.Error("Connect() under another policy did not queue one check")
 	}
 }

@@ -237,7 +237,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	select {
 	case <-c.ctx.Done():
 	case <-time.After(time.Minute):
-		t.Error("the conversation waits for its timer")
+		t.Error("the session is still open after the stream ended, want it canceled")
 	}
 }
 
@@ -296,7 +296,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	SetPerRouteConfig(x, config)
 	defer GetFakeCallbacks(x).EndRequest()
 	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadataPairs; len(got) != 2 {
-		t.Fatalf("the service gets metadata %q", got)
+		t.Fatalf("initial metadata = the service gets metadata %q, want one pair", got)
 	}
 	if f.Request(x) != filter.Continue {
 		t.Errorf("the request does not go on: %+v", x.TakePendingLocalReply())

@@ -29,7 +29,7 @@ func newFixture(t *testing.T) *faultFixture {
 	r := &faultFixture{stats: metrics.NewStats()}
 	r.compiler = newCompiler(r.stats, func(n uint64) uint64 {
 		if len(r.randomValues) == 0 {
-			t.Fatal("drawn once too often")
+			t.Fatal("the filter drew more random numbers than the test provides")
 		}
 		d := r.randomValues[0]
 		r.randomValues = r.randomValues[1:]
@@ -148,7 +148,7 @@ func TestMaxActiveFaults(t *testing.T) {
 		t.Fatalf("Request() = %v, want Stop", a)
 	}
 	if _, a = r.sendRequest(t, config); a != filter.Continue {
-		t.Error("a second fault at the same time")
+		t.Error("Request() over max_active_faults stopped, want Continue")
 	}
 	r.expectStats(t, map[string]uint64{"faults_overflow": 1})
 	r.faultFilter.Finish(first)
@@ -188,7 +188,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
 		if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: "+bad); a != filter.Continue {
-			t.Errorf("status %q was accepted", bad)
+			t.Errorf("Request() with the invalid status status %q was accepted stopped, want Continue", bad)
 		}
 	}
 	// Without header_abort and header_delay, the request headers are ignored.
@@ -202,10 +202,10 @@ func TestFaultAppliesOnlyToListedDownstreamNodes(t *testing.T) {
 	r := newFixture(t)
 	config := `{"downstream_nodes":["a"],"abort":{"http_status":503,` + hundredPercentJSON + `}}`
 	if _, a := r.sendRequest(t, config, "x-envoy-downstream-service-node: a"); a != filter.Stop {
-		t.Error("node a passed")
+		t.Error("Request() from the listed node continued, want Stop")
 	}
 	if _, a := r.sendRequest(t, config); a != filter.Continue {
-		t.Error("no node was hit")
+		t.Error("Request() without a node stopped, want Continue")
 	}
 }
 

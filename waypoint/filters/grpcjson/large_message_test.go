@@ -195,9 +195,9 @@ func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 		t.Errorf("decoded %d bytes, want %d; error %v", len(text), len(body), err)
 	}
 	if _, err := c.appendMessage(nil, body, "", true, memory(len(body))); !errors.Is(err, filter.ErrNoMemory) {
-		t.Errorf("encoding without memory returned %v", err)
+		t.Errorf("encoding without memory returned %v, want ErrNoMemory", err)
 	}
 	if _, _, err := c.decodeFrame(frame, memory(len(body))); !errors.Is(err, filter.ErrNoMemory) {
-		t.Errorf("decoding without memory returned %v", err)
+		t.Errorf("decoding without memory returned %v, want ErrNoMemory", err)
 	}
 }

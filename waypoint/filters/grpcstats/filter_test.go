@@ -47,11 +47,11 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		both.Go(func() { checkBodyPassesUnchanged(t, toClient, response, chunkSize) })
 		both.Wait()
 		if q, r := x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load(); q != 5 || r != 2 {
-			t.Errorf("in pieces of %d: %d requests, %d responses so far", chunkSize, q, r)
+			t.Errorf("chunks of %d: live counts = %d requests and %d responses, want 5 and 2", chunkSize, q, r)
 		}
 		f.(filter.RequestEndObserver).Finish(x)
 		if q, r := x.Record.RequestMessages, x.Record.ResponseMessages; q != 5 || r != 2 {
-			t.Errorf("in pieces of %d: %d requests, %d responses", chunkSize, q, r)
+			t.Errorf("chunks of %d: recorded %d requests and %d responses, want 5 and 2", chunkSize, q, r)
 		}
 		if x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
 			t.Error("state remains after Finish(), want it cleared")
@@ -120,11 +120,12 @@ func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	x := New("POST", "/s/m", "content-type: application/json")
 	f.Request(x)
 	if request, response := addedBodyFilters(f, x); len(request)+len(response) > 0 {
-		t.Error("the body of what is not gRPC is looked at")
+		t.Error("body filters were added to a non-gRPC request, want none")
 	}
 	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 0 {
-		t.Errorf("%d messages of what is not gRPC", x.Record.RequestMessages)
+		t.Errorf("RequestMessages of a non-gRPC request = %d messages of what is not gRPC, want 0",
+			x.Record.RequestMessages)
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")

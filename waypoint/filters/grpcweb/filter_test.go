@@ -23,7 +23,7 @@ func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exc
 	x := New("POST", "/s/m", "content-type: "+contentType, "accept: "+contentType, "content-length: 8")
 	GetFakeCallbacks(x).Body = []byte("some")
 	if f.Request(x) != filter.Continue {
-		t.Error("the request ends")
+		t.Error("Request() did not return Continue")
 	}
 	return f, x
 }
@@ -56,14 +56,14 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			f, x := startCall(t, contentType)
 			if got, _ := RunBodyFilters(x, nil, splitChunks(body.sent, n)...); got != sampleGRPCFrame+
 				emptyFrame {
-				t.Errorf("%s in pieces of %d: the endpoint gets %q", contentType, n, got)
+				t.Errorf("%s in chunks of %d: forwarded body = %q, want the two gRPC frames", contentType, n, got)
 			}
 			for name, want := range map[string]string{
 				"content-type": "application/grpc", "te": "trailers", "grpc-accept-encoding": "identity",
 				"content-length": "",
 			} {
 				if got, _ := x.Request.Get(name); got != want {
-					t.Errorf("%s: the endpoint gets %s %q", contentType, name, got)
+					t.Errorf("%s: forwarded header %s = %q, want %q", contentType, name, got, want)
 				}
 			}
 			h := runResponseFilter(f, x, 200, "application/grpc")
@@ -120,7 +120,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 		}
 	}
 	if got, err := RunBodyFilters(x, nil, "100 % überlastet"); got != "" || err != nil {
-		t.Errorf("the body is %q (%v)", got, err)
+		t.Errorf("body = the body is %q (%v), want it empty", got, err)
 	}
 	GetFakeCallbacks(x).Body = nil
 	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {

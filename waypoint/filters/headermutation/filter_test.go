@@ -112,7 +112,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 	x.Response = &message.Head{}
 	f.(filter.ResponseHeaderFilter).Response(x)
 	if got := headerLines(&x.Response.Fields); got != nil {
-		t.Errorf("the response has %q", got)
+		t.Errorf("response headers = the response has %q, want none", got)
 	}
 }
 

@@ -143,7 +143,7 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 func TestRulesOnlyOnRoute(t *testing.T) {
 	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", &configv3.Config{})
 	if _, err := NewHTTPFilterCompiler().NewPerRouteConfig(&configv3.Config{}); err == nil {
-		t.Error("a route without rules is taken")
+		t.Error("NewPerRouteConfig() without rules succeeded, want an error")
 	}
 	routeConfig, err := NewHTTPFilterCompiler().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
 		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))

@@ -46,7 +46,7 @@ func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 		if cause == failures.TokenKeysMissing {
 			got = "keys: " + got
 		} else if cause != failures.TokenRefused {
-			t.Errorf("%v: the cause is %v", tt.status, cause)
+			t.Errorf("%v: cause = %v, want TokenRefused", tt.status, cause)
 		}
 		if got != tt.want {
 			t.Errorf("failureReason(%v) = %s, want %s", tt.status, got, tt.want)

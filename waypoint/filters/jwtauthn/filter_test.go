@@ -28,7 +28,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 
 	x := New("GET", "/", "x-sub: forged")
 	if got := runFilter(f, x); got != "" {
-		t.Errorf("without a token: %s", got)
+		t.Errorf("reply without a token = %q, want none", got)
 	}
 	if _, ok := x.Request.Get("x-sub"); ok {
 		t.Error("the client's x-sub header was forwarded, want it removed")
@@ -37,7 +37,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	x = New("GET", "/",
 		bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
 	if got := runFilter(f, x); got != "" {
-		t.Fatalf("with a token: %s", got)
+		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
 		t.Errorf(`sub in the metadata = policies see the subject %q, want "joe"`, got)
@@ -57,7 +57,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 
 	x = New("GET", "/a?b", bearerHeader(w.sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")
 	if f.Request(x) != filter.Stop {
-		t.Fatal("an expired token passes")
+		t.Fatal("Request() with an expired token did not return Stop")
 	}
 	r := x.TakePendingLocalReply()
 	if got := fmt.Sprint(r.Status, r.Body, r.ResponseCodeDetails,
@@ -82,7 +82,7 @@ func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 			b[len(b)/2] ^= 1
 			parts[at] = base64.RawURLEncoding.EncodeToString(b)
 			if runFilter(f, New("GET", "/", bearerHeader(strings.Join(parts, ".")))) == "" {
-				t.Errorf("%s: passes with section %d changed", alg, at)
+				t.Errorf("%s: a token with section %d changed was accepted, want it rejected", alg, at)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	keys, _ := json.Marshal(string(public))
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 	if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
-		t.Fatalf("a good token: %s", got)
+		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	secrets := [][]byte{public}
 	for _, k := range plain["keys"] {
@@ -305,7 +305,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	x := New("GET", "/else")
 	x.State.Set("who", "q", filter.NotSharedWithUpstream)
 	if got := runFilter(f, x); got != "401 Jwt is missing" {
-		t.Errorf("by filter state: %q", got)
+		t.Errorf(`reply when filter state requires a token = by filter state: %q, want "401 Jwt is missing"`, got)
 	}
 	x = New("OPTIONS", "/any", "origin: http://a", "access-control-request-method: GET")
 	if got := runFilter(f, x); got != "" {
@@ -365,7 +365,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	for range 2 { // the second request uses the cache
 		x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
 		if got := runFilter(f, x); got != "503 invalid header value for: x-crlf" {
-			t.Errorf("a line break: %q", got)
+			t.Errorf("reply to a claim with a line break = a line break: %q, want 503 for an invalid header value", got)
 		}
 	}
 }

@@ -45,6 +45,6 @@ func TestInvalidConfigErrorNamesField(t *testing.T) {
 		}
 	}
 	if _, err := w.NewPerRouteConfig(&jwtv3.JwtAuthentication{}); err == nil {
-		t.Error("the configuration of a filter is taken for that of a route")
+		t.Error("NewPerRouteConfig() with a filter config succeeded, want an error")
 	}
 }

@@ -49,7 +49,7 @@ func TestNonRSAKeysAreNotMistakenForIstiodFakeJWKS(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
 		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil ||
 			set.describeIstiodFetchFailure() != "" {
-			t.Errorf("%s is taken for one, or %v", alg, err)
+			t.Errorf("parseJWKS() for %s: error = %v, want a set that is not istiod's placeholder", alg, err)
 		}
 	}
 }

@@ -293,12 +293,12 @@ func TestFetchRetryBackoff(t *testing.T) {
 		for i := 1; i < len(times); i++ {
 			wait := times[i] - times[i-1]
 			if wait > limit {
-				t.Errorf("wait %d is %v, above %v", i, wait, limit)
+				t.Errorf("wait %d = %v, want at most %v", i, wait, limit)
 			}
 			limit, longest = min(2*limit, 32*time.Millisecond), max(longest, wait)
 		}
 		if len(times) != 101 || longest <= 2*time.Millisecond {
-			t.Errorf("%d attempts, at most %v apart", len(times), longest)
+			t.Errorf("got %d attempts, at most %v apart, want 101 with a growing backoff", len(times), longest)
 		}
 	})
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {

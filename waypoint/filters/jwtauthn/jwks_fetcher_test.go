@@ -131,7 +131,8 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
 	getJWKSFetcherFromFilter(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
 	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
-		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
+		t.Errorf("reply after the rotation = after the rotation: %q after %d fetches, want none after 2",
+			got, s.requestCount.Load())
 	}
 }
 
@@ -195,16 +196,16 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	r.latestJWKS.Load().renewAt = time.Now()
 	old := r.latestJWKS.Load()
 	if got := send(); got != "" {
-		t.Errorf("while keys are renewed: %q", got)
+		t.Errorf("reply during the renewal = while keys are renewed: %q, want none", got)
 	}
 	testutil.WaitFor(t, "the renewed keys", func() bool { return r.latestJWKS.Load() != old })
 	if r.latestJWKS.Load().keys != old.keys {
-		t.Error("the same keys are other ones")
+		t.Error("an identical JWKS replaced the keys, want them reused")
 	}
 	s.setBody("")
 	r.latestJWKS.Load().expiresAt = time.Now()
 	if got := send(); got != "401 Jwks remote fetch is failed" {
-		t.Errorf("with expired keys: %q", got)
+		t.Errorf(`reply with expired keys = with expired keys: %q, want "401 Jwks remote fetch is failed"`, got)
 	}
 }
 

@@ -235,14 +235,14 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 			}
 			if got := x.Metadata.Get(metadataNamespace,
 				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
-				t.Errorf("the token's header: %q", got)
+				t.Errorf("alg in the header metadata = the token's header: %q, want RS256", got)
 			}
 			if n := GetFakeCallbacks(x).ClearRouteCalls; n != cleared {
-				t.Errorf("%s: the route is chosen anew %d times", fields, n)
+				t.Errorf("%s: ClearRouteCalls = %d, want %v", fields, n, cleared)
 			}
 			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&
 				p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
-				t.Errorf("a text of spaces became %v", p)
+				t.Errorf("payload metadata = a text of spaces became %v, want the blank scope unchanged", p)
 			}
 		}
 	}

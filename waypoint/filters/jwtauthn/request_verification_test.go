@@ -99,7 +99,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 		got := runFilter(f, x)
 		if _, there := x.Request.Get(name); got != "" || there == forged ||
 			(GetFakeCallbacks(x).ClearRouteCalls == 1) != forged {
-			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, GetFakeCallbacks(x).ClearRouteCalls)
+			t.Errorf("%s: reply = %q, header present = %t, ClearRouteCalls = %d, want removed and cleared = %v",
+				name, got, there, GetFakeCallbacks(x).ClearRouteCalls, forged)
 		}
 	}
 }
@@ -350,6 +351,6 @@ func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 		t.Errorf("claims = policies see %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {
-		t.Errorf("the token has %s", got)
+		t.Errorf("cached claims = the token has %s, want them unsplit", got)
 	}
 }

@@ -181,7 +181,7 @@ func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	for n := range 4 {
 		put(n)
 		if again := put(n); c.get(1, again.rawToken) != again {
-			t.Errorf("token %d is not replaced", n)
+			t.Errorf("token token %d is not replaced was not replaced in the cache, want the new entry", n)
 		}
 	}
 	if len(c.currentGeneration) != 4 || len(c.previousGeneration) != 0 {

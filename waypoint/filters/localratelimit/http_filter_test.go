@@ -170,7 +170,7 @@ func TestUnenforcedLimitLetsRequestsThrough(t *testing.T) {
 		t.Error("Request() with an unenforced limit stopped, want Continue")
 	}
 	if v, _ := x.Request.Get("x-limited"); v != "yes" {
-		t.Errorf("x-limited is %q", v)
+		t.Errorf(`x-limited = x-limited is %q, want "yes"`, v)
 	}
 	w.expectEqual(sendRequests(1, f, defaultRequest), "429")
 	w.expectCounters(map[string]uint64{"rate_limited": 2, "enforced": 1})
@@ -239,7 +239,8 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
 	if _, err := w.compiler.NewPerRouteConfigAtLocation("", ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
-		t.Errorf("a route without a bucket: %v", err)
+		t.Errorf("compiling a route without a bucket = a route without a bucket: %v, want an error about token_bucket",
+			err)
 	}
 }
 

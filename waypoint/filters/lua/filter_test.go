@@ -130,7 +130,8 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	r := x.TakePendingLocalReply()
 	if action != filter.Stop || r.Status != 403 || r.Body != "no" ||
 		fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
-		t.Errorf("action %v, reply %+v, log %s", action, r, log)
+		t.Errorf(`action %v, reply %+v, log %s, want Stop with 403 "no", two x-why headers and an empty log`,
+			action, r, log)
 	}
 }
 
@@ -143,10 +144,10 @@ func TestLuaGlobalsPersistAfterLocalReplyAndGC(t *testing.T) {
 	for i := 1; i <= 3; i++ {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Stop || log.Len() > 0 {
-			t.Fatal("the request continued", log)
+			t.Fatalf("Request() continued or logged %q, want Stop and an empty log", log)
 		}
 		if got := x.TakePendingLocalReply().Body; got != strconv.Itoa(i) {
-			t.Errorf("request %d: the counter is %s", i, got)
+			t.Errorf("request %d: counter = %s, want %v", i, got, i)
 		}
 		runtime.GC()
 		runtime.GC()
@@ -180,7 +181,8 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Request(x)
 	if _, err := filtertest.RunBodyFilters(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
-		t.Errorf("%v, or the request is changed from its body's goroutine", err)
+		t.Errorf("RunBodyFilters() = %v, or the request is changed from its body's goroutine, want nil and no "+
+			"metadata change from the body's goroutine", err)
 	}
 	f.Finish(x)
 	if got := x.Metadata.Get("audit", "body").GetStringValue(); got != "/abcd" {

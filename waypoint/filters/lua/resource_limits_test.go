@@ -75,7 +75,7 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			}
 			x := filtertest.New("GET", "/")
 			if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
-				t.Errorf("request: action %v, reply %+v", action, reply)
+				t.Errorf("Request() = %v with reply %+v, want Stop and status %v", action, reply, status)
 			}
 
 			x = filtertest.New("GET", "/")
@@ -90,10 +90,10 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			f.Request(x)
 			passed, err := filtertest.RunBodyFilters(x, nil, "secret")
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
-				t.Errorf("stream: passed %q, error %v", passed, err)
+				t.Errorf("streamed body = %q with error %v, want nothing forwarded and status %v", passed, err, status)
 			}
 			if filtertest.GetFakeCallbacks(x).EndRequest(); budget.HeldBytes() > maxIdleLuaStateBytes {
-				t.Errorf("%d bytes are still reserved", budget.HeldBytes())
+				t.Errorf("%d bytes are still reserved, want at most %v", budget.HeldBytes(), maxIdleLuaStateBytes)
 			}
 		})
 	}
@@ -189,13 +189,14 @@ func TestBufferedUploadsShareScriptMemoryLimit(t *testing.T) {
 		}
 	}
 	if held := budget.HeldBytes(); failed == 0 || len(open) < 15 || held < int64(len(open))*8*32<<10 || held > 6<<20 {
-		t.Errorf("%d uploads hold %d bytes, and %d have failed", len(open), held, failed)
+		t.Errorf("%d uploads hold %d bytes and %d failed, want at least 15 within 6 MiB and some failures",
+			len(open), held, failed)
 	}
 	for _, life := range open {
 		life.EndRequest()
 	}
 	if budget.HeldBytes() > maxIdleLuaStateBytes {
-		t.Errorf("%d bytes are still reserved", budget.HeldBytes())
+		t.Errorf("%d bytes are still reserved, want at most %v", budget.HeldBytes(), maxIdleLuaStateBytes)
 	}
 }
 
@@ -320,7 +321,7 @@ func TestConnectionAlwaysUsesSameLuaState(t *testing.T) {
 				f.Response(x)
 				filtertest.GetFakeCallbacks(x).EndRequest()
 				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
-					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
+					t.Errorf("client %d, request %d: the counter is %q (%v), want %v", port, i, got, err, i)
 					return
 				}
 			}

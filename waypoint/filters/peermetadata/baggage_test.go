@@ -39,7 +39,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	}
 	const ztunnel = "baggage: k8s.cluster.name=east,k8s.namespace.name=shop,k8s.deployment.name=cart,service.name=cart,service.version=v1,cloud.region=eu,cloud.availability_zone=eu-1,k8s.instance.name=cart-1"
 	if got := find("10.0.0.1:1", ztunnel); got != webWorkloadPeer {
-		t.Errorf("the address is known, and yet: %+v", got)
+		t.Errorf("peer for a known address = the address is known, and yet: %+v, want the discovered workload", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
 		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart",
@@ -68,7 +68,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		}
 	}
 	if got := find("10.0.0.1:1", ztunnel, "x-forwarded-network: there"); got == nil || got.Workload != "cart" {
-		t.Errorf("of another network: %+v", got)
+		t.Errorf("peer from another network = of another network: %+v, want the baggage's cart", got)
 	}
 }
 

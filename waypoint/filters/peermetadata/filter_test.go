@@ -64,7 +64,7 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 				t.Errorf("source %+v, want %+v", x.Record.Source, c.want)
 			}
 			if x.Conn.ClientWorkload != nil {
-				t.Error("a request wrote to the connection of others")
+				t.Error("Request() set ClientWorkload on a shared connection, want it unset")
 			}
 			if !reflect.DeepEqual(IgnoredSettingWarnings(f), c.notes) {
 				t.Errorf("notes %q, want %q", IgnoredSettingWarnings(f), c.notes)
@@ -84,7 +84,8 @@ func TestSharedWithUpstreamPassesPeerMetadataIntoTunnel(t *testing.T) {
 		x := New("CONNECT", "")
 		MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
 		if x.Conn.ClientWorkload != want || x.Record.Source != webWorkloadPeer {
-			t.Errorf("%s: the tunnel's client is %+v, the record's %+v", config, x.Conn.ClientWorkload, x.Record.Source)
+			t.Errorf("%s: tunnel's client = %+v, record's source = %+v, want %v and the web workload",
+				config, x.Conn.ClientWorkload, x.Record.Source, want)
 		}
 	}
 }
@@ -101,6 +102,7 @@ func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
 	if f.Connect(c) != nil || c.ClientWorkload != nil || len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("without enable_discovery: peer %+v, notes %q", c.ClientWorkload, IgnoredSettingWarnings(f))
+		t.Errorf("without enable_discovery: peer %+v, notes %q, want no peer and one warning",
+			c.ClientWorkload, IgnoredSettingWarnings(f))
 	}
 }

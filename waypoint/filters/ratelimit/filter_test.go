@@ -239,7 +239,8 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	plan, _ := x.Request.Get("x-plan")
 	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed ||
 		x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
-		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v", plan, framed, x.Metadata.NamespaceAsStruct(filterName))
+		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v, want the plan gold in both and no transfer-encoding",
+			plan, framed, x.Metadata.NamespaceAsStruct(filterName))
 	}
 	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
 
@@ -299,7 +300,7 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	}
 	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil {
-		t.Errorf("for internal requests only: %+v", r)
+		t.Errorf("reply with request_type internal = for internal requests only: %+v, want none", r)
 	}
 }
 

@@ -244,7 +244,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 		t.Error("the other policy's denial is not in the log")
 	}
 	if explained < 1000 || explained > 15_000 {
-		t.Errorf("%d of %d at one moment were explained", explained, flood)
+		t.Errorf("%d of %d simultaneous denials were explained, want 1000 to 15000", explained, flood)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatal("GET was denied")
+		t.Fatal("Request(GET) was denied, want Continue")
 	}
 	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
 		t.Errorf("recorded policy = policy %q, want ns[a]-policy[get only]-rule[0]", x.Record.Policy)
@@ -77,7 +77,7 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 
 	x = New("POST", "/")
 	if f.Request(x) != filter.Stop {
-		t.Fatal("POST was allowed")
+		t.Fatal("Request(POST) was allowed, want Stop")
 	}
 	r := x.TakePendingLocalReply()
 	if r.Status != 403 || r.Body != "RBAC: access denied" ||
@@ -99,7 +99,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 		singlePolicyJSON("DENY", "ns[a]-policy[no post]-rule[0]", methodPermissionJSON("POST"), matchAnyJSON)+`}`)
 	x := New("POST", "/")
 	if f.Request(x) != filter.Stop {
-		t.Fatal("POST was allowed")
+		t.Fatal("Request(POST) was allowed, want Stop")
 	}
 	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails !=
 		"rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
@@ -123,7 +123,7 @@ func TestPoliciesIgnorePathParametersLikeRouting(t *testing.T) {
 			x := New("GET", path)
 			x.IgnorePathParameters = ignored
 			if got := f.Request(x) == filter.Stop; got != want {
-				t.Errorf("%s, parameters ignored %v: denied %v", path, ignored, got)
+				t.Errorf("%s with parameters ignored = %v: denied = %v, want %v", path, ignored, got, want)
 			}
 		}
 	}
@@ -148,12 +148,13 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 			`{"rules":`+singlePolicyJSON("DENY", "no websockets", header, matchAnyJSON)+`}`)
 		x := New("GET", "/")
 		if f.Request(x) != filter.Continue {
-			t.Error("a plain request was denied")
+			t.Error("Request() without an upgrade was denied, want Continue")
 		}
 		x = New("GET", "/")
 		x.Request.Upgrade, x.Request.ConnectionHeader = "websocket", "Upgrade"
 		if f.Request(x) != filter.Stop {
-			t.Errorf("a WebSocket was allowed by a denial of %s", header)
+			t.Errorf("a WebSocket request passed a DENY on a WebSocket was allowed by a denial of %s, want Stop",
+				header)
 		}
 	}
 }
@@ -163,10 +164,10 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 func TestAbsentAndEmptyRules(t *testing.T) {
 	if buildHTTPFilter(t, metrics.NewStats(),
 		`{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
-		t.Error("no rules: denied")
+		t.Error("Request() without rules was denied, want Continue")
 	}
 	if buildHTTPFilter(t, metrics.NewStats(), `{"rules":{}}`).Request(New("GET", "/")) != filter.Stop {
-		t.Error("empty rules: allowed")
+		t.Error("Request() with empty rules was allowed, want Stop")
 	}
 }
 
@@ -177,7 +178,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 			matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatal("shadow rules denied")
+		t.Fatal("Request() was denied by shadow rules, want Continue")
 	}
 	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
 		metadataString(x,
@@ -186,7 +187,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
-		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
+		t.Errorf("recorded policy = a shadow policy decided: %q, want none for shadow rules", x.Record.Policy)
 	}
 	// A second filter whose rules do not match keeps the first filter's policy
 	// in the metadata.
@@ -209,7 +210,8 @@ func TestLogActionSetsAccessLogHintWithoutDenying(t *testing.T) {
 	for m, want := range map[string]bool{"GET": true, "PUT": false} {
 		x := New(m, "/")
 		if f.Request(x) != filter.Continue || x.Record.Policy != "" {
-			t.Errorf("%s: LOG rules decided (policy %q)", m, x.Record.Policy)
+			t.Errorf("%s: Request() stopped or recorded the policy %q, want LOG rules to have no effect",
+				m, x.Record.Policy)
 		}
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v == nil || v.GetBoolValue() != want {
 			t.Errorf("%s: hint %v, want %v", m, v, want)
@@ -381,7 +383,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	}
 	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
 		&networkv3.RBAC{}); err == nil {
-		t.Error("another message compiled")
+		t.Error("New() with a network config succeeded, want an error")
 	}
 }
 
@@ -411,7 +413,7 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
-		t.Error("header rules compiled for a connection")
+		t.Error("compiling header rules for a network filter succeeded, want an error")
 	}
 }
 
@@ -468,7 +470,8 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 		}
 	}
 	if notes := IgnoredSettingWarnings(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
-		t.Errorf("notes %q: rules beside a matcher have no effect", notes)
+		t.Errorf("warnings = notes %q: rules beside a matcher have no effect, want one that rules next to a matcher "+
+			"have no effect", notes)
 	}
 }
 
@@ -598,6 +601,6 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 		}
 	}
 	if seen["http"] == 0 || seen["tcp"] == 0 {
-		t.Errorf("the fixture holds %v", seen)
+		t.Errorf("filters in the fixture = the fixture holds %v, want both http and tcp", seen)
 	}
 }

@@ -61,7 +61,8 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		}
 		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.LastAuthzDecision.Detail == "") ||
 			!strings.Contains(conn.LastAuthzDecision.Detail, c.detail) {
-			t.Errorf("%s: passes %t, policy %q, detail %q", c.config, passes, policy, conn.LastAuthzDecision.Detail)
+			t.Errorf("%s: passes %t, policy %q, detail %q, want %v, %q and %q",
+				c.config, passes, policy, conn.LastAuthzDecision.Detail, c.passes, c.policy, c.detail)
 		}
 	}
 }
@@ -122,7 +123,7 @@ func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 		conn := New("GET", "/").Conn
 		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
 		if d := f.Connect(conn); (d == nil) != passes {
-			t.Errorf("%s is allowed: denial %v", name, d)
+			t.Errorf("policy for %s: Connect() = %v, want allowed = %v", name, d, passes)
 		}
 	}
 }
@@ -208,7 +209,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		}
 		lines := strings.Split(strings.TrimSpace(audit.String()), "\n")
 		if len(lines) != 2 {
-			t.Fatalf("%s: lines of audit %q", c.what, lines)
+			t.Fatalf("%s: audit log = %q, want two lines", c.what, lines)
 		}
 		for i, line := range lines {
 			var l struct {
@@ -233,7 +234,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 			}
 		}
 		if n := strings.Count(log.String(), "\n"); n != 2 {
-			t.Errorf("%s: %d lines in the log", c.what, n)
+			t.Errorf("%s: the log has %d lines, want 2", c.what, n)
 		}
 	}
 }
@@ -302,7 +303,7 @@ func TestPolicyMatchesRouteMetadata(t *testing.T) {
 	x = New("GET", "/")
 	x.Record.Metadata = nil
 	if f.Request(x) != filter.Continue {
-		t.Error("refused for what is not there")
+		t.Error("Request() without route metadata was denied, want Continue")
 	}
 }
 

@@ -64,7 +64,7 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	}
 	expectFilterState(t, &x.State, want)
 	if x.Record.PeerPrincipal != Principal {
-		t.Errorf("the record's principal is %q", x.Record.PeerPrincipal)
+		t.Errorf("PeerPrincipal = the record's principal is %q, want %q", x.Record.PeerPrincipal, Principal)
 	}
 	if _, ok := x.Conn.FilterState.Get(filter.AuthorityKey); ok {
 		t.Error("the authority of one stream was written to the connection of all")
@@ -110,7 +110,7 @@ func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	x = NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	f.Request(x)
 	if v, _ := x.FilterState(filter.PeerPrincipalKey); v != "" || x.Record.PeerPrincipal != "" {
-		t.Errorf("the principal is %q, the record's %q", v, x.Record.PeerPrincipal)
+		t.Errorf("principal = %q and in the record %q, want both empty", v, x.Record.PeerPrincipal)
 	}
 }
 
@@ -200,6 +200,6 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	}
 	if _, err := setfilterstate.NewNetworkFilterCompiler(format.Options{}).New("n",
 		ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
-		t.Error("on_downstream_data compiled")
+		t.Error("compiling on_downstream_data succeeded, want an error")
 	}
 }

@@ -56,7 +56,7 @@ func TestRequestMetrics(t *testing.T) {
 		t.Errorf("the client's principal is missing in (%v)\n%s", err, b.String())
 	}
 	if strings.Contains(b.String(), "istio_request_messages_total{") {
-		t.Error("messages of what is not gRPC")
+		t.Error("a non-gRPC request has message counts, want none")
 	}
 }
 
@@ -92,7 +92,7 @@ func TestTCPSessionMetrics(t *testing.T) {
 	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3",
 		"istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {
-		t.Error("denied, or remembered")
+		t.Error("Connect() denied or tracked the connection, want neither")
 	}
 }
 

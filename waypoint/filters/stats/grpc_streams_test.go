@@ -90,7 +90,7 @@ func TestPooledStreamIsReset(t *testing.T) {
 	f.Finish(other)
 	f.Finish(x)
 	if dirty := FindUnclearedStructFields(s, "shardIndex", "use"); len(dirty) > 0 {
-		t.Errorf("the next request finds %v", dirty)
+		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 		}
 	}
 	if sum != workers*calls*each {
-		t.Errorf("counted %d messages of %d", sum, workers*calls*each)
+		t.Errorf("counted %d messages, want %d", sum, workers*calls*each)
 	}
 	testutil.WaitFor(t, "the timer to stop by itself", func() bool { return !f.grpcStreamTracker.timerRunning.Load() })
 	long := startCall(f, &filter.GRPCMessageCounts{})

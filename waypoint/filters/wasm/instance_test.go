@@ -46,10 +46,10 @@ func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 			t.Error("the paused request did not get a 503 after the crash")
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("the request waits for ever")
+		t.Fatal("the paused request is still waiting after a minute, want a 503")
 	}
 	if !mod.IsClosed() {
-		t.Error("the runtime keeps the memory of the broken instance")
+		t.Error("the crashed instance's module is open, want it closed")
 	}
 }
 
@@ -125,7 +125,8 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	in = lockSoleInstance(t, f)
 	defer in.unlock()
 	if len(in.streamContextsByID) != 0 {
-		t.Errorf("%d requests are over, and still known", len(in.streamContextsByID))
+		t.Errorf("%d requests are over, and still known finished requests are still tracked, want 0",
+			len(in.streamContextsByID))
 	}
 }
 
@@ -176,7 +177,7 @@ func TestSharedQueueIsBounded(t *testing.T) {
 			return
 		}
 	}
-	t.Error("a queue of empty messages has no end")
+	t.Error("the queue accepts empty messages without limit, want it bounded")
 }
 
 // channelBodySource is a body whose chunks arrive when the test sends them on

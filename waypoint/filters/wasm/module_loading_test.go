@@ -46,7 +46,7 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("not within a minute: " + desc)
+			t.Fatalf("timed out after a minute waiting for %s", desc)
 		}
 	}
 }
@@ -143,7 +143,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil ||
 		requestGreetingHeader(again) != "two" {
-		t.Errorf("another configuration of the same module: %v", err)
+		t.Errorf("compiling a second config of the module: error = another configuration of the same module: %v, "+
+			`want the greeting "two"`, err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
 	fetching, ok := errors.AsType[*pluginNotReadyError](err)

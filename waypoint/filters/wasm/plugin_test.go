@@ -118,7 +118,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	}
 	for _, want := range []string{"wasm log: hello", "no_such_function"} {
 		if !strings.Contains(log.String(), want) {
-			t.Errorf("%q is not in the log: %s", want, log)
+			t.Errorf("the log does not contain %q is not in the log: %s", want, log)
 		}
 	}
 	if notes := strings.Join(f.ConfigWarnings(), ""); !strings.Contains(notes, "no_such_function") {

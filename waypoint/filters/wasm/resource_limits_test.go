@@ -76,7 +76,7 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
 		if h.memory.usedBytes >= idle {
-			t.Errorf("%s: %d bytes are reserved, and %d were before", module, h.memory.usedBytes, idle)
+			t.Errorf("%s: reserved %d bytes, want fewer than the earlier %d", module, h.memory.usedBytes, idle)
 		}
 		runtime.KeepAlive(f)
 	}
@@ -106,7 +106,7 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 		ran := false
 		err := newMemoryPool(mebibytes(limit)).runWithReservedMemory("compiling", peak, func() { ran = true })
 		if ran != wantFit || isOutOfMemory(err) == wantFit {
-			t.Errorf("with %d MiB: ran = %t, error %v", limit, ran, err)
+			t.Errorf("with %d MiB: ran = %t, error %v, want ran = %v", limit, ran, err, wantFit)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func TestStartupIsRetried(t *testing.T) {
 	limit.Store(1 << 30)
 	eventually(t, "the plugin starts", func() bool { _, err := h.httpFilterCompiler().New("wasm", config); return err == nil })
 	if !waitErr.awaitedResource.IsDoneLoading() {
-		t.Error("the chain is not recompiled")
+		t.Error("IsDoneLoading() = false, want true so that the chain is recompiled")
 	}
 }
 
@@ -162,7 +162,7 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 		if got := replyStatus(f, x); got != want {
 			t.Errorf("%.10s: got status %d before the headers were forwarded, want %d", body, got, want)
 		} else if want == 0 && readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource) != body {
-			t.Errorf("%.10s: the body has changed", body)
+			t.Errorf("%.10s: the body has changed: the forwarded body differs, want it unchanged", body)
 		}
 	}
 }

@@ -35,13 +35,14 @@ func TestRenderTable(t *testing.T) {
 		t.Error("the old table is still there")
 	}
 	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err != nil {
-		t.Errorf("a test that both fail: %v", err)
+		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that both fail = a test that both fail: %v, want nil", err)
 	}
 	envoy["TestTCPRoute"] = integration.OutcomePass
 	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
-		t.Errorf("a test that Envoy alone passes: %v", err)
+		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that only Envoy passes = a test that Envoy alone passes: "+
+			"%v, want it to name TestTCPRoute", err)
 	}
 	if _, err := replaceTable("a page without markers", ""); err == nil {
-		t.Error("a page without markers was taken")
+		t.Error("replaceTable() without markers succeeded, want an error")
 	}
 }

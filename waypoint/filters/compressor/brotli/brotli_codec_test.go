@@ -71,7 +71,7 @@ func TestMemoryEstimateCoversWriter(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		if n := int64(after.HeapAlloc) - int64(before.HeapAlloc); n > int64(s.WriterMemoryBytes) {
-			t.Errorf("%s: %d bytes, counted are %d", config, n, s.WriterMemoryBytes)
+			t.Errorf("%s: the writer uses %d bytes, want at most the estimated %d", config, n, s.WriterMemoryBytes)
 		}
 		runtime.KeepAlive(w)
 	}

@@ -86,7 +86,7 @@ func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 		}
 	}
 	if finished < programs*2/3 {
-		t.Errorf("only %d of %d programs ran to the end", finished, programs)
+		t.Errorf("%d of %d programs ran to the end, want at least two thirds", finished, programs)
 	}
 }
 
@@ -261,13 +261,14 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 			t.Fatalf("evaluating %q: %v", object, err)
 		}
 		if heap := heapInUse() - before; budget.reserved < heap || budget.reserved > 3*heap {
-			t.Errorf("%s: reserved %d bytes for a heap of %d", object, budget.reserved, heap)
+			t.Errorf("%s: reserved %d bytes for a heap of %d, want one to three times the heap",
+				object, budget.reserved, heap)
 		}
 		if _, err := evaluateLuaSource(s, time.Minute, `all = nil collectgarbage()`); err != nil || budget.reserved > 100<<10 {
-			t.Errorf("%s: %d bytes are still reserved (%v)", object, budget.reserved, err)
+			t.Errorf("%s: %d bytes are still reserved (%v), want at most 100 KiB", object, budget.reserved, err)
 		}
 		if s.Close(); budget.reserved != 0 {
-			t.Errorf("%s: %d bytes are reserved after Close", object, budget.reserved)
+			t.Errorf("%s: %d bytes are reserved after Close, want 0", object, budget.reserved)
 		}
 	}
 }

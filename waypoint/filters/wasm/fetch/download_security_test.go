@@ -44,7 +44,8 @@ func TestLayerDigestIsVerified(t *testing.T) {
 				URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest))),
 			})
 			if (err != nil) != tampered || tampered && !strings.Contains(err.Error(), "checksum") {
-				t.Errorf("%s, tampered = %t: got error %v", mediaType, tampered, err)
+				t.Errorf("%s, tampered = %t: got error %v, want a checksum error only if tampered",
+					mediaType, tampered, err)
 			}
 			server.Close()
 		}

@@ -176,7 +176,7 @@ func TestInstrumentationPreservesResults(t *testing.T) {
 			want, err := runModule(t, wasm, x, 0)
 			got, metered := runModule(t, mustInstrument(t, wasm), x, 100)
 			if got != want || (err == nil) != (metered == nil) {
-				t.Fatalf("seed %d, f(%d): %d, %v and with counters %d, %v", seed, x, want, err, got, metered)
+				t.Fatalf("seed %d: instrumented f(%d) = %d, %v, want %d, %v", seed, x, got, metered, want, err)
 			}
 		}
 	}
