@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -80,6 +81,7 @@ func (c *policyChecker) checkCanaries() {
 			continue
 		}
 		split := fmt.Sprintf("%s splits its traffic between waypoints %s and %s", d, here, other)
+		c.checkConfigured(d)
 		n := c.cluster.in(other.namespace)
 		if n == nil {
 			r.addNotChecked("policy", split, errors.New("namespace "+other.namespace+" was not read"))
@@ -111,6 +113,25 @@ func (c *policyChecker) checkCanaries() {
 					"must admit both waypoints.")
 		default:
 			r.addPassedCheck("policy", split+", whose policies decide alike")
+		}
+	}
+}
+
+// checkConfigured checks that each replica has a cluster for d. istiod may send
+// none to a canary that a Namespace names, although ztunnel starts to use it.
+func (c *policyChecker) checkConfigured(d istio.Object) {
+	if d.Kind != "Service" || len(c.set.Ports(d)) == 0 ||
+		stringAt(c.objects[objectKey(d.Kind, d.Namespace, d.Name)], "spec", "clusterIP") == "None" {
+		return
+	}
+	cluster := regexp.MustCompile(`"inbound-vip\|[^"]*\|` + regexp.QuoteMeta(d.Name+"."+d.Namespace+".svc."))
+	for _, p := range c.proxies {
+		if p.clustersErr != nil {
+			c.report.addNotChecked("binding", fmt.Sprintf("whether pod %s is configured for %s", p.pod, d), p.clustersErr)
+		} else if !cluster.Match(p.clusters) {
+			c.report.addCheck("binding", Failed, fmt.Sprintf("%s is not in the configuration of pod %s", d, p.pod),
+				"If the canary is new, try again. Otherwise, restart the waypoint, or put the canary label on the "+
+					"Service instead of its Namespace.")
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -51,6 +52,7 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		edits, policies list
 		failure         string // part of its message
 		warns           bool
+		clusters        string // the replica's, if it lacks that of cart
 	}{
 		{name: "canary, one policy for both", edits: canary,
 			policies: list{gatewayPolicy("a", onlyGET, "waypoint", "second")}},
@@ -71,6 +73,8 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 			policies: list{old}},
 		{name: "canary that the pods deny", edits: canary, policies: list{admit("ALLOW", "waypoint")},
 			failure: "decide differently"},
+		{name: "canary without configuration", edits: canary, failure: "is not in the configuration",
+			clusters: `{"name":"outbound|80||cart.shop.svc.cluster.local"}`},
 		{name: "canary without pods", edits: list{svc, half, `"second","status":"True"`, `"second","status":"False"`},
 			failure: "has no ready pod"},
 
@@ -107,7 +111,8 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		f := twoWaypoints(t, c.policies, c.edits...)
 		loaded := &loadedPolicies{enforced: map[string]bool{"shop/a": true, "shop/b": true}}
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
-		r.checkPolicies(f, []*proxyStatus{{ready: true, policies: loaded}})
+		clusters := cmp.Or(c.clusters, `{"name":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`)
+		r.checkPolicies(f, []*proxyStatus{{ready: true, policies: loaded, clusters: []byte(clusters)}})
 		var failures []string
 		for _, check := range r.Checks {
 			if check.Result == Failed {

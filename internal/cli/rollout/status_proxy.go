@@ -34,6 +34,8 @@ type proxyStatus struct {
 
 	policies    *loadedPolicies // nil if policiesErr is set
 	policiesErr error
+	clusters    []byte // a dump of their names, or nil if clustersErr is set
+	clustersErr error
 	// failing lists the failures that continued while the replica was watched.
 	failing []diagnosis.FailureCount
 
@@ -72,6 +74,7 @@ func (p *proxyStatus) read(ctx context.Context, get func(path string) ([]byte, e
 		return err
 	}
 	p.policies, p.policiesErr = readLoadedPolicies(get)
+	p.clusters, p.clustersErr = get("config_dump?resource=dynamic_active_clusters&mask=cluster.name")
 	if !slices.ContainsFunc(p.recentFailures(), func(f diagnosis.FailureCount) bool {
 		return slices.Contains(waypointCauses, f.Cause)
 	}) {
