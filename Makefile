@@ -171,7 +171,7 @@ record: ## Refresh the stored results of Envoy and older Istio releases (require
 bench: ## Benchmark against Envoy and HAProxy, and write BENCHMARKS.md; ARGS=-check fails on a missed target
 	cd e2e && go run ./bench/cmd/bench -report ../BENCHMARKS.md $(ARGS)
 
-bench-full: ## Run bench with every scenario (about 20 minutes)
+bench-full: ## Run bench with every scenario in every round, and the growth checks
 	cd e2e && go run ./bench/cmd/bench -set full -report ../BENCHMARKS.md $(ARGS)
 
 bench-short: ## Run a few benchmark scenarios; fails if a result misses its target by more than a third

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,13 @@ type Lab struct {
 	// WarmupDuration is how long the load runs before a measurement, and
 	// MeasureDuration is the duration of the measurement.
 	WarmupDuration, MeasureDuration time.Duration
+	// LongWarmup and LongDuration replace them in open loops and in the mesh
+	// workload, because tail latency needs more samples and a settled proxy. If
+	// they are zero, the shorter durations apply.
+	LongWarmup, LongDuration time.Duration
+	// BinaryDir is a directory for copies of the proxies' executables; see
+	// [proxyproc.NewCgroup]. If it is empty, the working set is not measured.
+	BinaryDir string
 	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
 	// proxy may use all CPUs.
 	ProxyCPUs []int
@@ -148,6 +156,8 @@ type scenarioRun struct {
 	proxyCPUs                   []int // the proxy's CPUs; empty means all
 	sharesCPUsWithLoadGenerator bool
 	proxy                       proxyproc.Proxy
+	memory                      *memoryMeter
+	long                        bool // use the long durations of the Lab
 	proxyOnlyCopiesBytes        bool // see [proxyproc.ProxyKind.OnlyCopiesBytes]
 	target                      load.Target
 	request                     *load.Request
@@ -186,7 +196,8 @@ func (l *Lab) Measure(ctx context.Context, kind proxyproc.ProxyKind, scenario Sc
 func (l *Lab) measureOnCPUs(
 	ctx context.Context, kind proxyproc.ProxyKind, scenario Scenario, cpus []int, sharedWithLoad bool,
 ) (sample *Sample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, l.WarmupDuration+l.MeasureDuration+5*time.Minute)
+	loadTime := max(l.WarmupDuration+l.MeasureDuration, l.LongWarmup+l.LongDuration)
+	ctx, cancel := context.WithTimeout(ctx, loadTime+5*time.Minute)
 	defer cancel()
 	c := testmesh.Config{
 		ListenIP: l.loopbackAddr(3), PodIP: l.loopbackAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}),
@@ -235,10 +246,11 @@ func (l *Lab) measureOnCPUs(
 	if reason := kind.UnsupportedReason(setup); reason != "" {
 		return nil, &SkipError{Scenario: scenario.Name, ProxyName: kind.Name, Reason: reason}
 	}
-	proxy, err := kind.Start(ctx, setup)
+	proxy, memory, err := l.startProxy(ctx, kind, setup)
 	if err != nil {
 		return nil, errors.Join(err, sinks.newErrorQuotingProxyOutput())
 	}
+	defer memory.stop()
 	defer func() {
 		if stopErr := proxy.Stop(); stopErr != nil {
 			err = errors.Join(err, stopErr)
@@ -254,6 +266,7 @@ func (l *Lab) measureOnCPUs(
 	run := &scenarioRun{
 		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
 		proxyOnlyCopiesBytes: kind.OnlyCopiesBytes, target: target, request: get,
+		memory: memory, long: scenario.OfferedRate > 0,
 		sample: &Sample{
 			Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC(),
 			OfferedRate: scenario.OfferedRate, ProxyCPUCount: len(cpus),
@@ -274,7 +287,7 @@ func (l *Lab) measureOnCPUs(
 		return nil, err
 	}
 	if run.sample.Memory == (proxyproc.MemoryUsage{}) {
-		if run.sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
+		if run.sample.Memory, err = memory.read(); err != nil {
 			return nil, err
 		}
 	}
@@ -290,10 +303,14 @@ func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
 	s.readAllocations()
 	before := s.readAllocations()
 	allocsPerQuery := s.readAllocations() - before
+	warmup, duration := s.lab.WarmupDuration, s.lab.MeasureDuration
+	if s.long {
+		warmup, duration = cmp.Or(s.lab.LongWarmup, warmup), cmp.Or(s.lab.LongDuration, duration)
+	}
 	return load.MeasurementWindow{
-		Warmup: s.lab.WarmupDuration, Duration: s.lab.MeasureDuration,
+		Warmup: warmup, Duration: duration,
 		OnStart: func() {
-			s.startProfile("profile", s.lab.MeasureDuration)
+			s.startProfile("profile", duration)
 			allocs := s.readAllocations()
 			s.startUsage = s.readResourceUsage()
 			s.startUsage.allocs = allocs
@@ -341,10 +358,12 @@ func (s *scenarioRun) readResourceUsage() (u resourceUsage) {
 
 // readAllocations returns the proxy's allocation count, or 0 if the proxy does
 // not report one. It also returns 0 in an open loop, where the query would
-// delay requests and could allocate more than all of them together.
+// delay requests and could allocate more than all of them together. With the
+// mesh workload, the query is a large scrape that would raise the memory peak of
+// only one proxy, so it is made only while profiling.
 func (s *scenarioRun) readAllocations() uint64 {
 	counter, ok := s.proxy.(proxyproc.AllocationCounter)
-	if !ok || s.sample.OfferedRate > 0 {
+	if !ok || s.sample.OfferedRate > 0 || s.long && s.lab.ProfileDir == "" {
 		return 0
 	}
 	n, err := counter.Allocations()

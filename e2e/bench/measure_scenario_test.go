@@ -12,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestScenariosWithEnvoy verifies that every kind of load runs against a real
@@ -22,7 +23,7 @@ func TestScenariosWithEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.WarmupDuration = 50 * time.Millisecond
-	scenarios := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios(),
+	scenarios := slices.Concat(http2Scenarios(), fairnessScenarios()[:1], tcpScenarios()[:1],
 		telemetryScenarios()[:2], wrkScenarios(),
 		filterScenarios(), []Scenario{
 			{Name: "closed", runLoad: closedLoopLoad(2, 5)},
@@ -47,6 +48,26 @@ func TestScenariosWithEnvoy(t *testing.T) {
 	}
 }
 
+// TestMeshUnderDisturbance verifies that both proxies respond correctly to the
+// mesh workload while its endpoints and policies change.
+func TestMeshUnderDisturbance(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	lab, err := NewLab()
+	testutil.NoError(t, err)
+	lab.WarmupDuration = 50 * time.Millisecond
+	scenarios, err := SelectScenarios(ScenarioDisturbed, "")
+	testutil.NoError(t, err)
+	for _, kind := range []proxyproc.ProxyKind{proxyproc.Waypoint(binary), proxyproc.Envoy("")} {
+		t.Run(kind.Name, func(t *testing.T) {
+			s := runShortMeasurement(t, lab, kind, scenarios[0])
+			if s.UpstreamConnections < meshServices || s.Memory.PeakAnonymousBytes == 0 {
+				t.Errorf("got the sample %+v, want a connection to each service and a memory peak", s)
+			}
+		})
+	}
+}
+
 // TestScenariosWithHAProxy verifies that HTTP and TCP loads pass through a real
 // HAProxy, and that scenarios that need a waypoint are skipped.
 func TestScenariosWithHAProxy(t *testing.T) {
@@ -62,7 +83,7 @@ func TestScenariosWithHAProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	lab.WarmupDuration = 50 * time.Millisecond
-	scenarios, err := SelectScenarios("1x1,open-500,l4,bodies-1MiB", "")
+	scenarios, err := SelectScenarios("1x1,open-100,l4,bodies-1MiB", "")
 	if err != nil {
 		t.Fatal(err)
 	}

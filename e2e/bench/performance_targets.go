@@ -38,7 +38,6 @@ const (
 	UnitMicros    = "µs"
 	UnitMillis    = "ms"
 	UnitMegabytes = "MB"
-	UnitMebibytes = "MiB"
 	UnitPerReq    = "per request"
 )
 
@@ -46,16 +45,22 @@ const (
 // them.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
-		newTargetRelativeToEnvoy("CPU per request, one request at a time", "1x1", cpuMicros, 0.25),
-		newTargetRelativeToEnvoy("CPU per request, 2,000 requests/s", ScenarioSmallRequests, cpuMicros, 0.25),
-		newTargetRelativeToEnvoy("CPU per request, 5,000 requests/s", "open-5000", cpuMicros, 0.30),
-		newTargetRelativeToEnvoy("CPU per TCP message, 5,000 messages/s", "l4-5000", cpuMicros, 0.35),
-		newTargetRelativeToEnvoy("CPU per request, 1 MiB bodies", "bodies-1MiB", cpuMicros, 0.55),
-		newTargetRelativeToEnvoy("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, cpuMicros, 0.08),
-		newTargetRelativeToEnvoy("CPU per request, 100 concurrent requests", "2x50", cpuMicros, 1.0/8),
-		newTargetRelativeToEnvoy("CPU per unary gRPC call", ScenarioGRPC, cpuMicros, 1.0/6),
-		newTargetRelativeToEnvoy("CPU per request, each with a new tunnel", "churn", cpuMicros, 1.0/6),
-		newTargetRelativeToEnvoy("CPU per request with a repeated RS256 token", ScenarioJWT, cpuMicros, 1.0/5),
+		newTargetRelativeToEnvoy("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.10),
+		newLatencyTarget("P99 latency with updates, 50 Services", ScenarioDisturbed, p99Millis),
+		newLatencyTarget("P99.9 latency with updates, 50 Services", ScenarioDisturbed, p999Millis),
+		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
+		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
+		{
+			Description: "CPU in the scenario with the highest ratio", ScenarioNames: []string{ScenarioMeshRate},
+			Unit: UnitRatio, Limit: 0.75, RelativeToEnvoy: true, computeValue: highestCPURatio,
+		},
+		newTargetRelativeToEnvoy("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 2.0/3),
+		newTargetRelativeToEnvoy("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.30),
+		newTargetRelativeToEnvoy("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.08),
+		newTargetRelativeToEnvoy("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
+		newTargetRelativeToEnvoy("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
+		newTargetRelativeToEnvoy("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
+		newTargetRelativeToEnvoy("CPU per request with a repeated RS256 token", ScenarioJWT, printedCPU, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
@@ -68,15 +73,8 @@ func PerformanceTargets() []PerformanceTarget {
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio, Limit: 1.25,
 			computeValue: newRatioToBaselineFunc(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
 		},
-		{
-			// This is the highest rate of the series that Envoy sustains on one
-			// core. The limit is parity, because pauses of the machine
-			// determine this percentile, and even the TCP relay is close to
-			// Envoy.
-			Description: "P99 latency at 2,000 requests/s", ScenarioNames: []string{"open-2000"},
-			Unit: UnitRatio, Limit: 1, RelativeToEnvoy: true, NeedsSustainedRate: true,
-			NotEnforcedWithSlack: true, computeValue: ratioToEnvoy("open-2000", p99Millis),
-		},
+		// This is the highest rate of the series that Envoy sustains on one core.
+		newLatencyTarget("P99 latency at 2,000 requests/s", "open-2000", p99Millis),
 		{
 			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
 			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
@@ -94,13 +92,13 @@ func PerformanceTargets() []PerformanceTarget {
 			ScenarioHighLatencyUpload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
 		newUpperLimitTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
 			ScenarioHighLatencyDownload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
-		newUpperLimitTarget("Resident memory when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
-		newUpperLimitTarget("Anonymous memory when idle", ScenarioNoTraffic, anonymousMemoryMiB, 15, UnitMebibytes),
-		newUpperLimitTarget("Resident memory with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
-		newUpperLimitTarget("Peak memory with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
-		newUpperLimitTarget("Peak memory with eight slow 150 MB downloads", "downloads-slow", memoryMB, 100, UnitMegabytes),
-		newTargetRelativeToEnvoy("Startup time with 10,000 services", ScenarioManyServices, startupSeconds, 1.0/5),
-		newTargetRelativeToEnvoy("Resident memory with 10,000 services", ScenarioManyServices, memoryMB, 1.0/4),
+		newUpperLimitTarget("Working set when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
+		newUpperLimitTarget("Working set with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
+		newUpperLimitTarget("Peak working set with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
+		newUpperLimitTarget("Peak working set with eight slow 150 MB downloads", "downloads-slow",
+			memoryMB, 100, UnitMegabytes),
+		newTargetRelativeToEnvoy("Startup time with 10,000 services", ScenarioManyServices, printedStartup, 1.0/5),
+		newTargetRelativeToEnvoy("Working set with 10,000 services", ScenarioManyServices, printedWorkingSet, 1.0/4),
 		newUpperLimitTarget("Time to apply an endpoint change with 10,000 services",
 			ScenarioManyServices, millisToApplyEndpointUpdate, 5, UnitMillis),
 		newUpperLimitTarget("Time to add a service to 10,000 services",
@@ -111,11 +109,32 @@ func PerformanceTargets() []PerformanceTarget {
 
 // newTargetRelativeToEnvoy returns a target that limits m to a fraction of
 // Envoy's value.
-func newTargetRelativeToEnvoy(description, scenarioName string, m metric, limit float64) PerformanceTarget {
+func newTargetRelativeToEnvoy(description, scenarioName string, m printableMetric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
 		RelativeToEnvoy: true, computeValue: ratioToEnvoy(scenarioName, m),
 	}
+}
+
+// newLatencyTarget returns a target that limits a percentile to Envoy's. Pauses
+// of the machine determine much of the tail, so even the relay is close to that.
+func newLatencyTarget(description, scenarioName string, m metric) PerformanceTarget {
+	t := newTargetRelativeToEnvoy(description, scenarioName, newPrintableLatency(m), 1)
+	t.NeedsSustainedRate, t.NotEnforcedWithSlack = true, true
+	return t
+}
+
+// highestCPURatio computes gowaypoint's highest CPU ratio to Envoy among all
+// measured scenarios. Other proxies run other scenarios, so they have no value.
+func highestCPURatio(r *Report, proxyName string) (float64, bool) {
+	if proxyName != ProxyWaypoint {
+		return 0, false
+	}
+	highest := 0.0
+	for _, s := range Scenarios() {
+		highest = max(highest, r.printedRatio(s.Name, proxyName, ProxyEnvoy, printedCPU))
+	}
+	return highest, highest > 0
 }
 
 // newUpperLimitTarget returns a target that limits the median of m.
@@ -135,9 +154,9 @@ func medianValue(scenarioName string, m metric) computeTargetMetricFunc {
 }
 
 // ratioToEnvoy computes a proxy's value of m divided by Envoy's.
-func ratioToEnvoy(scenarioName string, m metric) computeTargetMetricFunc {
+func ratioToEnvoy(scenarioName string, m printableMetric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
-		v := r.metricRatioBetweenProxies(scenarioName, proxyName, ProxyEnvoy, m)
+		v := r.printedRatio(scenarioName, proxyName, ProxyEnvoy, m)
 		return v, v > 0
 	}
 }
@@ -146,7 +165,7 @@ func ratioToEnvoy(scenarioName string, m metric) computeTargetMetricFunc {
 // by its value in a baseline scenario.
 func newRatioToBaselineFunc(scenarioName, baselineName string, m metric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
-		v := medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName), m)
+		v := ratio(r.median(scenarioName, proxyName, m), r.median(baselineName, proxyName, m))
 		return v, v > 0
 	}
 }
@@ -178,7 +197,7 @@ func (t PerformanceTarget) FormatValue(v float64) string {
 	switch t.Unit {
 	case UnitRatio:
 		return fmt.Sprintf("%.3f", v)
-	case UnitMegabytes, UnitMebibytes:
+	case UnitMegabytes:
 		return formatNumber(v, 1) + " " + t.Unit
 	case UnitMicros, UnitMillis:
 		return formatNumber(v, 2) + " " + t.Unit

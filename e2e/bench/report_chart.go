@@ -53,7 +53,9 @@ func (r *Report) WriteChart(w io.Writer) error {
 <title>CPU time per request and P99 latency against the request rate</title>
 %[3]s<rect width="100%%" height="100%%" rx="6"/>
 `, 2*chartPanelWidth, chartHeight, chartStyle)
-	proxies := slices.DeleteFunc(r.reportedProxies(), func(name string) bool { return name == ProxyNetHTTP })
+	proxies := slices.DeleteFunc(r.reportedProxies(), func(name string) bool {
+		return name == ProxyNetHTTP || name == ProxyBaseline
+	})
 	const legendEntryWidth = 150
 	for i, proxyName := range proxies {
 		label := displayName(proxyName)

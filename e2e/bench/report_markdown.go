@@ -19,15 +19,17 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	b.WriteString(`# Proxy benchmarks
 
 These benchmarks compare the CPU time, throughput, latency and memory of gowaypoint and Envoy as a waypoint. The
-floor is HAProxy as a plain TLS relay for the same bytes, which shows what the kernel and the cryptography cost.
+headline is the [mesh workload](#the-mesh-workload): 50 Services, 50 clients, and a mix of HTTP and gRPC requests.
 
 `)
-	if r.HasChart() {
-		fmt.Fprintf(&b, "![CPU time per request and P99 latency against the request rate](%s)\n\n", ChartPath)
-	}
 	r.writeHeadlineTable(&b)
-	b.WriteString(
-		"\nA ratio is gowaypoint's value divided by the other proxy's. Lower is better, except for throughput.\n")
+	b.WriteString("\nA ratio is gowaypoint's value divided by Envoy's. Lower is better, except for throughput. " +
+		"A range shows the lowest and the highest round.\n")
+	if r.HasChart() {
+		fmt.Fprintf(&b, "\n![CPU time per request and P99 latency against the request rate](%s)\n\n"+
+			"The chart shows small requests to one Service. The floor is HAProxy as a plain TLS relay.\n", ChartPath)
+	}
+	b.WriteString(meshDefinition)
 	r.writeMethodologySection(&b)
 	r.writeTargetTable(&b)
 	r.writeResultTables(&b)
@@ -47,48 +49,50 @@ type summaryTableRow struct {
 // summaryTableRows returns the rows of the table at the top of the report.
 // README.md repeats the first columns of some of them.
 func summaryTableRows() []summaryTableRow {
-	const fullLoad, lowLoad = "Full load, 396 concurrent requests", "Low load, 2,000 requests/s"
-	const cpuPerRequest = "CPU per request"
-	cpu, memory := printableMetric{valueFromSample: cpuMicros, decimalPlaces: 1},
-		printableMetric{valueFromSample: memoryMB, decimalPlaces: 1}
+	const saturated, cpu = "Mesh, saturated", "CPU per request"
+	const updates, largeUpdates = "Mesh with updates, 50 Services", "Mesh with updates, 1,000 Services"
+	fixed := fmt.Sprintf("Mesh, %d requests/s", meshRate)
+	p50, p99, p999 := newPrintableLatency(p50Millis), newPrintableLatency(p99Millis), newPrintableLatency(p999Millis)
 	return []summaryTableRow{
-		{
-			fullLoad, "Throughput", Scenario4Conns99Tunnels,
-			printableMetric{valueFromSample: requestsPerSecond}, "requests/s",
-		},
-		{fullLoad, cpuPerRequest, Scenario4Conns99Tunnels, cpu, "µs"},
-		{lowLoad, cpuPerRequest, ScenarioSmallRequests, cpu, "µs"},
-		{lowLoad, "P50 latency", ScenarioSmallRequests, newPrintableLatency(p50Millis), "ms"},
-		{"2,000 requests/s on 400 tunnels", "P99 latency", "open-2000", newPrintableLatency(p99Millis), "ms"},
-		{"100 requests/s on 400 tunnels", cpuPerRequest, "open-100", cpu, "µs"},
-		{"1 MiB responses", cpuPerRequest, "bodies-1MiB", printableMetric{valueFromSample: cpuMicros}, "µs"},
-		{"400 idle tunnels", "CPU per second", ScenarioIdleCPU, printableMetric{valueFromSample: cpuMicros}, "µs"},
-		{"Idle", "Memory", ScenarioNoTraffic, memory, "MB"},
-		{"9,900 idle client connections", "Memory", ScenarioIdleTunnels, memory, "MB"},
-		{"10,000 Services", "Memory", ScenarioManyServices, memory, "MB"},
+		{saturated, "Throughput", ScenarioMesh, printableMetric{valueFromSample: requestsPerSecond}, "requests/s"},
+		{saturated, cpu, ScenarioMesh, printedCPU, "µs"},
+		{saturated, "Peak working set", ScenarioMesh, printedWorkingSet, "MB"},
+		{saturated, "Peak anonymous memory", ScenarioMesh, printedAnonymous, "MB"},
+		{fixed, cpu, ScenarioMeshRate, printedCPU, "µs"},
+		{fixed, "P50 latency", ScenarioMeshRate, p50, "ms"},
+		{fixed, "P99 latency", ScenarioMeshRate, p99, "ms"},
+		{updates, "P99 latency", ScenarioDisturbed, p99, "ms"},
+		{updates, "P99.9 latency", ScenarioDisturbed, p999, "ms"},
+		{largeUpdates, "P99 latency", ScenarioDisturbedLarge, p99, "ms"},
+		{largeUpdates, "P99.9 latency", ScenarioDisturbedLarge, p999, "ms"},
+		{"1 MiB responses", cpu, "bodies-1MiB", printedCPU, "µs"},
+		{"Idle", "Working set", ScenarioNoTraffic, printedWorkingSet, "MB"},
+		{"Idle", "Anonymous memory", ScenarioNoTraffic, printedAnonymous, "MB"},
+		{"9,900 idle client connections", "Working set", ScenarioIdleTunnels, printedWorkingSet, "MB"},
+		{"10,000 Services", "Working set", ScenarioManyServices, printedWorkingSet, "MB"},
 	}
 }
 
 func (r *Report) writeHeadlineTable(b *strings.Builder) {
 	version := strings.Split(r.Machine.EnvoyVersion, ".")
 	envoy := "Envoy " + strings.Join(version[:min(len(version), 2)], ".")
-	writeTableRow(b, "Scenario", "Measurement", "gowaypoint", envoy, "HAProxy floor", "Ratio to Envoy",
-		"Ratio to floor", "Name")
+	writeTableRow(b, "Scenario", "Measurement", "gowaypoint", envoy, "Ratio", "gowaypoint range", "Envoy range", "Name")
 	b.WriteString("|---|---|--:|--:|--:|--:|--:|---|\n")
 	for _, h := range summaryTableRows() {
-		if r.RoundCount(h.scenarioName, ProxyWaypoint) == 0 {
+		name, q := h.scenarioName, h.metricAndFormat
+		if r.RoundCount(name, ProxyWaypoint) == 0 {
 			continue
 		}
 		cells := []string{h.label, h.measurement}
-		for _, proxyName := range []string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy} {
-			text := r.formatMedian(h.scenarioName, proxyName, h.metricAndFormat)
-			if text != noValue && text != saturatedValue {
+		for _, proxyName := range []string{ProxyWaypoint, ProxyEnvoy} {
+			text := r.formatMedian(name, proxyName, q)
+			if text != noValue && text != saturatedValue && text != notMeasured {
 				text += " " + h.unitLabel
 			}
 			cells = append(cells, text)
 		}
-		writeTableRow(b, append(cells, r.formatRatio(h.scenarioName, ProxyEnvoy, h.metricAndFormat),
-			r.formatRatio(h.scenarioName, ProxyHAProxy, h.metricAndFormat), "`"+h.scenarioName+"`")...)
+		writeTableRow(b, append(cells, r.formatRatio(name, ProxyEnvoy, q), r.formatRange(name, ProxyWaypoint, q),
+			r.formatRange(name, ProxyEnvoy, q), "`"+name+"`")...)
 	}
 }
 
@@ -106,10 +110,11 @@ Generated by `+"`%s`"+` on %s; do not edit. The machine has %d CPUs (%s) and run
 
 The load generator, the proxy and the backend run on this machine and use HBONE over loopback. The proxy runs on
 %s and everything else on %s, unless a scenario specifies otherwise. Every sample starts a new proxy
-process. Most samples measure %g s of load after a warm-up of %g s.
+process. Open loops and the mesh workload measure %g s of load after a warm-up of %g s. Other samples measure %g s
+after %g s.
 
 The proxies take turns in each round. %s
-Each figure is the median of the rounds, and each ratio is the median of the per-round ratios.
+Each figure is the median of the rounds, and each ratio is computed from the printed figures.
 
 gowaypoint and Envoy get the configuration that istiod sends, with RBAC, retries, request IDs and default tracing.
 Envoy is the Envoy project's build, which lacks Istio's metrics and peer metadata filters. gowaypoint runs them.
@@ -124,10 +129,13 @@ reference and not a strict minimum: a proxy with a different TLS library or I/O 
 - In an open loop, requests are sent at a fixed rate, and latency counts from the time that a request was due.
 - A proxy sustains a rate if it completes at least %d%% of the requests and uses less than %d%% of its CPU. Otherwise it
   is **saturated**. Its latency then measures its queue, so the report shows neither the latency nor a ratio.
-- Memory is the resident set size (RSS), or its peak in scenarios that measure body throughput.
+- The working set is what Kubernetes reports for a container: the usage of the proxy's own cgroup minus its inactive
+  file pages. Each proxy starts from an uncached copy of its executable, so the cgroup is charged for those pages, but
+  not for the shared C library that Envoy uses. Without permission to create a cgroup, it is not measured.
+- Anonymous memory is the heap and the stacks (RssAnon). Peaks of both are sampled every 100 ms.
 `, r.Command, m.StartTime.Format("2006-01-02"), m.CPUs, m.CPUModel, software, r.describeMachineLoad(),
-		describeCPUs(m.ProxyCPUs), describeCPUs(m.LoadGeneratorCPUs), r.MeasureSeconds, r.WarmupSeconds,
-		r.describeRounds(), minSustainedRatePercent, saturatedCPUPercent)
+		describeCPUs(m.ProxyCPUs), describeCPUs(m.LoadGeneratorCPUs), r.LongSeconds, r.LongWarmupSeconds,
+		r.MeasureSeconds, r.WarmupSeconds, r.describeRounds(), minSustainedRatePercent, saturatedCPUPercent)
 }
 
 // describeRounds returns a sentence that states how many rounds were measured.
@@ -155,13 +163,15 @@ func (r *Report) writeTargetTable(b *strings.Builder) {
 	b.WriteString(`
 ## Targets
 
-Where a target is a fraction of Envoy's value, the floor is HAProxy's fraction of the same value. A target below the
-floor requires a waypoint to be cheaper than a relay.
+Where a target is a fraction of Envoy's value, the floor is HAProxy's fraction of the same value.
 
 | Measurement | Target | gowaypoint | HAProxy floor | Envoy | Result |
 |---|--:|--:|--:|--:|---|
 `)
 	for _, o := range r.EvaluateTargets() {
+		if !o.HasMeasurement && !o.Saturated && r.RoundCount(o.ScenarioNames[0], ProxyWaypoint) == 0 {
+			continue // not part of this run
+		}
 		format := func(v float64) string {
 			if v == 0 {
 				return noValue
@@ -177,7 +187,7 @@ floor requires a waypoint to be cheaper than a relay.
 		case o.Saturated:
 			result = saturatedValue
 		case !o.HasMeasurement:
-			result = "not measured"
+			result = notMeasured
 		case o.TargetMet:
 			result = "met"
 		}

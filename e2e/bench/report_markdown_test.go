@@ -24,6 +24,9 @@ func newExampleReport() *Report {
 		openLoop("open-2000", ProxyHAProxy, 2000, 100, 500),
 		openLoop("open-5000", ProxyEnvoy, 5000, 199, 777_000), openLoop("open-5000", ProxyWaypoint, 5000, 50, 3000),
 		openLoop("open-5000", ProxyHAProxy, 5000, 40, 1500),
+		// The ratio of the unrounded medians is 0.53.
+		newSample(ScenarioMesh, ProxyEnvoy, 1.96, 1, 0), newSample(ScenarioMesh, ProxyWaypoint, 1.04, 1, 0),
+		newSample(ScenarioMesh, ProxyWaypoint, 0.9, 1, 0), newSample(ScenarioMesh, ProxyWaypoint, 1.2, 1, 0),
 		{Scenario: ScenarioIdleCPU, ProxyName: ProxyWaypoint, IdleCPUMicrosPerSec: 1200, IdleWakeupsPerSec: 4},
 	} {
 		r.AddSample(s)
@@ -45,18 +48,21 @@ func TestWriteMarkdown(t *testing.T) {
 	text := render(t, newExampleReport().WriteMarkdown)
 	for _, want := range []string{
 		"](" + ChartPath + ")\n",
-		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | HAProxy floor | Ratio to Envoy | Ratio to floor |",
-		"| Full load, 396 concurrent requests | CPU per request | 9.0 µs | 100.0 µs | 3.0 µs | 0.090 | 3.00 |",
+		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | Ratio | gowaypoint range | Envoy range | Name |",
+		"| Mesh, saturated | CPU per request | 1.0 µs | 2.0 µs | 0.50 | 0.9–1.2 | - | `mesh` |",
+		"| Mesh, saturated | Peak working set | not measured | not measured | - | - | - | `mesh` |",
+		"| CPU per request, mesh workload, saturated | ≤ 0.100 of Envoy's | 0.500 | - | - | missed |\n",
+		"| CPU in the scenario with the highest ratio | ≤ 0.750 of Envoy's | 0.500 | - | - | met |\n",
+		"\n## The mesh workload\n",
 		"Its one-minute load average at the start was 0.15.",
 		"Most scenarios ran for 1 round;",
 		"| CPU per request, 396 concurrent requests | ≤ 0.080 of Envoy's | 0.090 | 0.030 | - | missed |\n",
 		"| CPU per request, 5,000 requests/s | ≤ 0.300 of Envoy's | 0.251 | 0.201 | - | met |\n",
-		"| CPU per request, 100 concurrent requests | ≤ 0.125 of Envoy's | - | - | - | not measured |\n",
 		"| P99 latency at 2,000 requests/s | ≤ 1.000 of Envoy's | 0.500 | 0.250 | - | met |\n",
-		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 100,000 / 10,000 / 150,000 | - | - | 2.0 / 1.0 / 3.0 |\n",
-		"| 1.00 / 2.00 / 0.50 | - | 0.50 | 2.00 |\n",
-		"| 3.00 / saturated / 1.50 | - / saturated | saturated | 2.00 |\n",
-		"| `idle-cpu` | 1,200 | - | - | 4.0 |",
+		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
+		"| 1.00 / 2.00 / 0.50 | - | 0.50 | - |",
+		"| 3.00 / saturated / 1.50 | - / saturated | saturated | - |",
+		"| `idle-cpu` | 1,200.0 | - | - | 4.0 |",
 		"| gowaypoint 2, Envoy 1, HAProxy 1 |\n",
 	} {
 		if !strings.Contains(text, want) {

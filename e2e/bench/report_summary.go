@@ -12,6 +12,8 @@ const (
 	ProxyEnvoy    = "envoy"
 	ProxyHAProxy  = "haproxy"
 	ProxyNetHTTP  = "nethttp"
+	// ProxyBaseline is a second build of gowaypoint.
+	ProxyBaseline = "baseline"
 )
 
 // A Report holds all results of one run of the proxy benchmarks. It is saved as
@@ -21,9 +23,12 @@ type Report struct {
 	// Command is the command that reproduces the report.
 	Command string `json:"command,omitempty"`
 	// MeasureSeconds and WarmupSeconds are the durations that the [Lab] used.
-	MeasureSeconds float64  `json:"measure_seconds,omitempty"`
-	WarmupSeconds  float64  `json:"warmup_seconds,omitempty"`
-	ProxyNames     []string `json:"subjects"`
+	MeasureSeconds float64 `json:"measure_seconds,omitempty"`
+	WarmupSeconds  float64 `json:"warmup_seconds,omitempty"`
+	// LongSeconds and LongWarmupSeconds apply to open loops and the mesh workload.
+	LongSeconds       float64  `json:"long_seconds,omitempty"`
+	LongWarmupSeconds float64  `json:"long_warmup_seconds,omitempty"`
+	ProxyNames        []string `json:"subjects"`
 	// ReferenceProxy is the proxy that the ratios in Summary refer to.
 	ReferenceProxy     string              `json:"reference"`
 	Samples            []*Sample           `json:"samples"`
@@ -35,10 +40,8 @@ type Report struct {
 }
 
 // A Summary holds the results of one benchmark scenario for one proxy. It
-// contains the medians over all rounds, and the medians of the per-round ratios
-// to the reference proxy. Each ratio compares two consecutive measurements from
-// the same round, so a machine whose speed changes from minute to minute
-// affects both alike. A ratio is zero if it does not apply.
+// contains the medians over all rounds, and their ratios to the medians of the
+// reference proxy. A ratio is zero if it does not apply.
 type Summary struct {
 	Scenario     string `json:"row"`
 	ProxyName    string `json:"subject"`
@@ -49,8 +52,7 @@ type Summary struct {
 	RequestRateRatio    float64 `json:"rate_ratio,omitempty"`
 	// P99LatencyRatio is set only for an open loop that both proxies sustain.
 	P99LatencyRatio float64 `json:"p99_ratio,omitempty"`
-	// MemoryRatioToReference compares resident memory, or its peak in scenarios
-	// that measure body throughput.
+	// MemoryRatioToReference compares the working set, or its peak under load.
 	MemoryRatioToReference float64 `json:"memory_ratio,omitempty"`
 	// CPURatioToHAProxy is the CPU time relative to that of the HAProxy relay.
 	CPURatioToHAProxy float64 `json:"cpu_ratio_to_floor,omitempty"`
@@ -71,6 +73,7 @@ func (r *Report) AddSample(s *Sample) {
 func (r *Report) Merge(later *Report) {
 	r.Machine, r.Command = later.Machine, later.Command
 	r.MeasureSeconds, r.WarmupSeconds = later.MeasureSeconds, later.WarmupSeconds
+	r.LongSeconds, r.LongWarmupSeconds = later.LongSeconds, later.LongWarmupSeconds
 	r.ProxyNames, r.ReferenceProxy = later.ProxyNames, later.ReferenceProxy
 	for _, s := range later.Samples {
 		r.AddSample(s)
@@ -135,10 +138,10 @@ func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
 }
 
-// metricRatioBetweenProxies returns the named proxy's value of m divided by
+// metricRatioBetweenProxies returns the named proxy's median of m divided by
 // that of otherProxy, or 0 if either was not measured.
 func (r *Report) metricRatioBetweenProxies(scenarioName, proxyName, otherProxy string, m metric) float64 {
-	return medianRatio(r.samplesOf(scenarioName, proxyName), r.samplesOf(scenarioName, otherProxy), m)
+	return ratio(r.median(scenarioName, proxyName, m), r.median(scenarioName, otherProxy, m))
 }
 
 // wasProxyOverloaded applies [Sample.IsProxyOverloaded] to the medians of one
@@ -150,11 +153,6 @@ func (r *Report) wasProxyOverloaded(scenarioName, proxyName string) bool {
 	}
 	m := medianSample(samples)
 	return m.IsProxyOverloaded()
-}
-
-// medianRatio returns the median of the per-round ratios of m in a to m in b.
-func medianRatio(a, b []*Sample, m metric) float64 {
-	return medianOfPairedRounds(a, b, func(a, b *Sample) float64 { return ratio(m(a), m(b)) })
 }
 
 // medianOfPairedRounds applies f to the samples of a and b from each round and

@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-func newSample(scenario, proxyName string, cpu, rate float64, resident int64) *Sample {
+func newSample(scenario, proxyName string, cpu, rate float64, workingSet int64) *Sample {
 	s := &Sample{Scenario: scenario, ProxyName: proxyName, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
-	s.Memory.ResidentBytes = resident
+	s.Memory.WorkingSetBytes, s.Memory.PeakWorkingSetBytes = workingSet, workingSet
 	return s
 }
 
@@ -29,20 +29,21 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
 		t.Errorf("reference row = reference %+v, want no ratio, 100µs of CPU and 3 rounds", e)
 	}
-	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 10 || math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
-		t.Errorf("row = ratios %+v, want ratios of 0.1 for CPU, 10 for rate and 0.4 for memory", w)
+	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 100_000.0/10_500 ||
+		math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
+		t.Errorf("summary = %+v, want ratios of 0.1 for CPU, 9.52 for rate and 0.4 for memory", w)
 	}
 }
 
 func TestMedianOfTwoIsTheirMean(t *testing.T) {
 	m := medianSample([]*Sample{newSample("r", "s", 1, 10, 4), newSample("r", "s", 2, 20, 8)})
-	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.ResidentBytes != 6 {
-		t.Errorf("medianSample() = %+v, want 1.5µs of CPU, 15 requests/s and 6 resident bytes", m)
+	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.WorkingSetBytes != 6 {
+		t.Errorf("medianSample() = %+v, want 1.5µs of CPU, 15 requests/s and a working set of 6 bytes", m)
 	}
 }
 
-func TestBodyScenariosReportPeakMemory(t *testing.T) {
-	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.MemoryUsage{ResidentBytes: 1e6, PeakResidentBytes: 2e6}}
+func TestScenariosWithLoadReportPeakMemory(t *testing.T) {
+	s := &Sample{RequestsPerSec: 1, Memory: proxyproc.MemoryUsage{WorkingSetBytes: 1e6, PeakWorkingSetBytes: 2e6}}
 	if got := memoryMB(s); got != 2 {
 		t.Errorf("got %v MB, want the peak of 2 MB", got)
 	}
@@ -56,7 +57,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6),
 			newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
-		s[1].AllocsPerReq, s[3].Memory.AnonymousBytes = 1.5, 14<<20
+		s[1].AllocsPerReq, s[2].Memory.AnonymousBytes, s[3].Memory.AnonymousBytes = 1.5, 15e6, 9e6
 		return s
 	}
 	for name, c := range map[string]struct {
@@ -72,7 +73,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 10 }, true, nil},
 		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 11 }, true, []string{"0.110"}},
 		"megabytes": {
-			func(s []*Sample) { s[3].Memory.ResidentBytes = 31e6 }, false, []string{"got 31.0 MB, want ≤ 30.0 MB"},
+			func(s []*Sample) { s[3].Memory.WorkingSetBytes = 31e6 }, false, []string{"got 31.0 MB, want ≤ 30.0 MB"},
 		},
 		"without the reference": {
 			func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (needs 4x99)"},
@@ -100,20 +101,20 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 }
 
 // TestTargetsHaveScenarios verifies that every benchmark scenario that a
-// performance target refers to exists and runs by default.
+// performance target refers to exists.
 func TestTargetsHaveScenarios(t *testing.T) {
-	usual, err := SelectScenarios("", ScenarioSetDefault)
+	all, err := SelectScenarios("", ScenarioSetFull)
 	if err != nil {
 		t.Fatal(err)
 	}
 	names := map[string]bool{}
-	for _, r := range usual {
+	for _, r := range all {
 		names[r.Name] = true
 	}
 	for _, target := range PerformanceTargets() {
 		for _, scenario := range target.ScenarioNames {
 			if !names[scenario] {
-				t.Errorf("%s: no scenario %s in the usual set", target.Description, scenario)
+				t.Errorf("%s: no scenario %s", target.Description, scenario)
 			}
 		}
 	}
@@ -147,7 +148,7 @@ func TestSampleIsSaturatedAtLowThroughputOrHighCPU(t *testing.T) {
 }
 
 func TestWhichScenariosRunForOnlyOneRound(t *testing.T) {
-	scenarios, err := SelectScenarios("4x99,50x8,idle-cpu,services-10000", "")
+	scenarios, err := SelectScenarios("mesh,churn,services-10000,idle", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +180,8 @@ func TestSelectScenarios(t *testing.T) {
 }
 
 func TestComparedScenariosAreGrouped(t *testing.T) {
-	scenarios, err := SelectScenarios("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
+	scenarios, err := SelectScenarios(
+		"policies-1,policies-1000,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +193,7 @@ func TestComparedScenariosAreGrouped(t *testing.T) {
 		}
 		got = append(got, strings.Join(names, "+"))
 	}
-	if want := "policies-1+policies-10000 policies-100 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got,
+	if want := "policies-1+policies-10000 policies-1000 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got,
 		" ") != want {
 		t.Errorf("groups = %v, want %s", got, want)
 	}

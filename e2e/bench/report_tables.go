@@ -11,6 +11,7 @@ import (
 const (
 	noValue        = "-"
 	saturatedValue = "saturated"
+	notMeasured    = "not measured"
 )
 
 // A printableMetric is a metric together with the rules for printing it.
@@ -19,7 +20,18 @@ type printableMetric struct {
 	decimalPlaces   int
 	// hideIfProxyOverloaded hides the values of a saturated proxy.
 	hideIfProxyOverloaded bool
+	// needsCgroup marks a metric that is zero on a machine without cgroups.
+	needsCgroup bool
 }
+
+// These metrics are printed alike in every table and target, so that their
+// ratios agree.
+var (
+	printedCPU        = printableMetric{valueFromSample: cpuMicros, decimalPlaces: 1}
+	printedWorkingSet = printableMetric{valueFromSample: memoryMB, decimalPlaces: 1, needsCgroup: true}
+	printedAnonymous  = printableMetric{valueFromSample: anonymousMemoryMB, decimalPlaces: 1}
+	printedStartup    = printableMetric{valueFromSample: startupSeconds, decimalPlaces: 2}
+)
 
 // newPrintableLatency returns the quantity for a latency metric in
 // milliseconds.
@@ -45,19 +57,21 @@ func (r *Report) resultTables() []resultTable {
 	values := func(header string, m metric, decimals int) resultColumn {
 		return r.valueColumn(header, printableMetric{valueFromSample: m, decimalPlaces: decimals})
 	}
-	cpuToEnvoy := r.ratioColumn("CPU ratio to Envoy", ProxyEnvoy, printableMetric{valueFromSample: cpuMicros})
-	cpuToFloor := r.ratioColumn("CPU ratio to floor", ProxyHAProxy, printableMetric{valueFromSample: cpuMicros})
-	memory, anonymous := values("Memory (MB)", memoryMB, 1), values("Anonymous memory (MB)", anonymousMemoryMB, 1)
+	cpuToEnvoy := r.ratioColumn("CPU ratio to Envoy", ProxyEnvoy, printedCPU)
+	cpuToFloor := r.ratioColumn("CPU ratio to floor", ProxyHAProxy, printedCPU)
+	memory := r.valueColumn("Working set (MB)", printedWorkingSet)
+	anonymous := r.valueColumn("Anonymous memory (MB)", printedAnonymous)
 	return []resultTable{
 		{
-			"Requests", "Context switches and allocations are per request. Allocations are counted only for " +
-				"gowaypoint, " +
-				"and not in open loops.",
+			"Requests", "Allocations are per request. They are counted only for gowaypoint, in closed loops with " +
+				"one Service.",
 			func(s *Sample) bool { return s.RequestsPerSec > 0 },
 			[]resultColumn{
-				values("CPU per request (µs)", cpuMicros, 1), cpuToEnvoy, cpuToFloor,
-				values("Requests/s", requestsPerSecond, 0), values("Context switches", contextSwitches, 2),
-				values("Allocations", allocationsPerRequest, 2), memory,
+				r.valueColumn("CPU per request (µs)", printedCPU), cpuToEnvoy, cpuToFloor,
+				r.rangeColumn("CPU range (µs)", printedCPU), values("Requests/s", requestsPerSecond, 0),
+				values("Allocations", allocationsPerRequest, 2),
+				r.valueColumn("Peak working set (MB)", printedWorkingSet),
+				r.valueColumn("Peak anonymous memory (MB)", printedAnonymous),
 			},
 		},
 		{
@@ -68,7 +82,9 @@ func (r *Report) resultTables() []resultTable {
 				r.valueColumn("P99 (ms)", newPrintableLatency(p99Millis)),
 				r.valueColumn("P99.9 (ms)", newPrintableLatency(p999Millis)),
 				r.ratioColumn("P99 ratio to Envoy", ProxyEnvoy, newPrintableLatency(p99Millis)),
-				r.ratioColumn("P99 ratio to floor", ProxyHAProxy, newPrintableLatency(p99Millis)),
+				r.ratioColumn("P99.9 ratio to Envoy", ProxyEnvoy, newPrintableLatency(p999Millis)),
+				r.rangeColumn("P99 range (ms)", newPrintableLatency(p99Millis)),
+				r.rangeColumn("P99.9 range (ms)", newPrintableLatency(p999Millis)),
 			},
 		},
 		{
@@ -76,7 +92,6 @@ func (r *Report) resultTables() []resultTable {
 			func(s *Sample) bool { return s.GigabitsPerSecond > 0 },
 			[]resultColumn{
 				values("Gbit/s", gigabitsPerSecond, 2), values("CPU per MB (µs)", cpuMicrosPerMegabyte, 0),
-				values("Peak memory (MB)", memoryMB, 1),
 			},
 		},
 		{
@@ -93,7 +108,7 @@ func (r *Report) resultTables() []resultTable {
 				return s.RequestsPerSec == 0 && s.HighLatencyTransferSeconds == 0 && s.TimeToReadySeconds == 0
 			},
 			[]resultColumn{
-				values("CPU per second (µs)", cpuMicros, 0), cpuToEnvoy, cpuToFloor,
+				r.valueColumn("CPU per second (µs)", printedCPU), cpuToEnvoy, cpuToFloor,
 				values("Wake-ups per second", wakeupsPerSecondWhileIdle, 1), memory, anonymous,
 			},
 		},
@@ -101,7 +116,7 @@ func (r *Report) resultTables() []resultTable {
 			"Configuration", "",
 			func(s *Sample) bool { return s.TimeToReadySeconds > 0 },
 			[]resultColumn{
-				values("Startup (s)", startupSeconds, 2),
+				r.valueColumn("Startup (s)", printedStartup),
 				values("Endpoint change (ms)", millisToApplyEndpointUpdate, 1),
 				values("New service (ms)", millisToApplyNewService, 0), memory, anonymous,
 			},
@@ -147,12 +162,24 @@ func (r *Report) writeResultTables(b *strings.Builder) {
 }
 
 // valueColumn returns a column whose cells list the median of q for each proxy.
-// Missing values at the end of a cell are omitted.
 func (r *Report) valueColumn(header string, q printableMetric) resultColumn {
+	return r.proxyColumn(header, q, r.formatMedian)
+}
+
+// rangeColumn returns a column whose cells list the range of q for each proxy.
+func (r *Report) rangeColumn(header string, q printableMetric) resultColumn {
+	return r.proxyColumn(header, q, r.formatRange)
+}
+
+// proxyColumn returns a column whose cells list a value for each proxy. Missing
+// values at the end of a cell are omitted.
+func (r *Report) proxyColumn(
+	header string, q printableMetric, format func(scenarioName, proxyName string, q printableMetric) string,
+) resultColumn {
 	return resultColumn{header, func(scenarioName string) string {
 		var values []string
 		for _, proxyName := range r.reportedProxies() {
-			values = append(values, r.formatMedian(scenarioName, proxyName, q))
+			values = append(values, format(scenarioName, proxyName, q))
 		}
 		for len(values) > 1 && values[len(values)-1] == noValue {
 			values = values[:len(values)-1]
@@ -172,15 +199,44 @@ func (r *Report) formatMedian(scenarioName, proxyName string, q printableMetric)
 	switch {
 	case q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName):
 		return saturatedValue
+	case v == 0 && q.needsCgroup && r.RoundCount(scenarioName, proxyName) > 0:
+		return notMeasured
 	case v == 0:
 		return noValue
 	}
 	return formatNumber(v, q.decimalPlaces)
 }
 
+// formatRange formats the lowest and the highest value of q over the rounds, if
+// there were several.
+func (r *Report) formatRange(scenarioName, proxyName string, q printableMetric) string {
+	var values []float64
+	for _, s := range r.samplesOf(scenarioName, proxyName) {
+		values = append(values, q.valueFromSample(s))
+	}
+	if len(values) < 2 || slices.Max(values) == 0 ||
+		q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName) {
+		return noValue
+	}
+	return formatNumber(slices.Min(values), q.decimalPlaces) + "–" + formatNumber(slices.Max(values), q.decimalPlaces)
+}
+
+// printedMedian returns the median of q, rounded as the report prints it.
+func (r *Report) printedMedian(scenarioName, proxyName string, q printableMetric) float64 {
+	text := strconv.FormatFloat(r.median(scenarioName, proxyName, q.valueFromSample), 'f', q.decimalPlaces, 64)
+	v, _ := strconv.ParseFloat(text, 64) // text is a valid number
+	return v
+}
+
+// printedRatio returns the ratio of two proxies' printed medians, so that a
+// reader can check it. It returns 0 if either was not measured.
+func (r *Report) printedRatio(scenarioName, proxyName, otherProxy string, q printableMetric) float64 {
+	return ratio(r.printedMedian(scenarioName, proxyName, q), r.printedMedian(scenarioName, otherProxy, q))
+}
+
 // formatRatio formats gowaypoint's value of q divided by that of otherProxy.
 func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric) string {
-	v := r.metricRatioBetweenProxies(scenarioName, ProxyWaypoint, otherProxy, q.valueFromSample)
+	v := r.printedRatio(scenarioName, ProxyWaypoint, otherProxy, q)
 	switch {
 	case v == 0:
 		return noValue
@@ -196,7 +252,8 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric)
 // reportedProxies returns the names of the measured proxies in the order in
 // which the Markdown report lists them.
 func (r *Report) reportedProxies() []string {
-	return slices.DeleteFunc([]string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy, ProxyNetHTTP}, func(name string) bool {
+	all := []string{ProxyWaypoint, ProxyEnvoy, ProxyHAProxy, ProxyNetHTTP, ProxyBaseline}
+	return slices.DeleteFunc(all, func(name string) bool {
 		return !slices.ContainsFunc(r.Samples, func(s *Sample) bool { return s.ProxyName == name })
 	})
 }

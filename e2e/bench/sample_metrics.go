@@ -9,13 +9,21 @@ type metric func(*Sample) float64
 // cpuMicros returns the CPU time per request, or per second for an idle proxy.
 func cpuMicros(s *Sample) float64 { return cmp.Or(s.CPUMicrosPerReq, s.IdleCPUMicrosPerSec) }
 
-// memoryMB returns the resident memory. For a scenario that transfers bodies it
-// returns the peak, because usage during the transfer matters there.
+// memoryMB returns the working set, or 0 if it was not measured. For a scenario
+// with load it returns the peak, because a memory limit must cover that.
 func memoryMB(s *Sample) float64 {
-	if s.GigabitsPerSecond > 0 {
-		return float64(s.Memory.PeakResidentBytes) / 1e6
+	if s.RequestsPerSec > 0 {
+		return float64(s.Memory.PeakWorkingSetBytes) / 1e6
 	}
-	return float64(s.Memory.ResidentBytes) / 1e6
+	return float64(s.Memory.WorkingSetBytes) / 1e6
+}
+
+// anonymousMemoryMB is like memoryMB for the anonymous memory of the process.
+func anonymousMemoryMB(s *Sample) float64 {
+	if s.RequestsPerSec > 0 {
+		return float64(s.Memory.PeakAnonymousBytes) / 1e6
+	}
+	return float64(s.Memory.AnonymousBytes) / 1e6
 }
 
 // transferTimeRelativeToNoProxy returns the time of a transfer over a
@@ -24,10 +32,7 @@ func transferTimeRelativeToNoProxy(s *Sample) float64 {
 	return ratio(s.HighLatencyTransferSeconds, s.TransferWithoutProxySeconds)
 }
 
-func anonymousMemoryMB(s *Sample) float64           { return float64(s.Memory.AnonymousBytes) / 1e6 }
-func anonymousMemoryMiB(s *Sample) float64          { return float64(s.Memory.AnonymousBytes) / (1 << 20) }
 func requestsPerSecond(s *Sample) float64           { return s.RequestsPerSec }
-func contextSwitches(s *Sample) float64             { return s.ContextSwitchesPerReq }
 func allocationsPerRequest(s *Sample) float64       { return s.AllocsPerReq }
 func p50Millis(s *Sample) float64                   { return s.P50Micros / 1000 }
 func p99Millis(s *Sample) float64                   { return s.P99Micros / 1000 }

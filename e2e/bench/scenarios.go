@@ -31,8 +31,8 @@ type Scenario struct {
 	UseJWT bool
 	// setUpExtraHTTPFilter, if non-nil, adds an HTTP filter before the router.
 	setUpExtraHTTPFilter func(context.Context, *filterSetup) error
-	// OnlyInFullSuite marks a supplementary scenario, which no target depends
-	// on. It runs only in the full set or when it is selected by name.
+	// OnlyInFullSuite marks a supplementary scenario. It runs only in the full
+	// set, when it is selected by name, or if InShortSuite is also set.
 	OnlyInFullSuite bool
 	// InShortSuite marks a scenario of the short set. The results of those
 	// scenarios remain valid on a noisy machine.
@@ -43,8 +43,8 @@ type Scenario struct {
 	// OfferedRate is the number of requests per second that an open loop sends.
 	// It is zero for every other kind of load.
 	OfferedRate int
-	// slow and slowWithEnvoy mark a scenario that takes too long to repeat in
-	// every round, with any proxy or only with Envoy.
+	// slow and slowWithEnvoy mark a scenario that the usual set has no time to
+	// repeat in every round, with any proxy or only with Envoy.
 	slow, slowWithEnvoy bool
 
 	// warmUp sends sequential requests in a tunnel, plus a request that the
@@ -61,10 +61,10 @@ func (s Scenario) AppliesTo(kind proxyproc.ProxyKind) bool {
 	return s.HasFloor || !kind.OnlyCopiesBytes
 }
 
-// RunsOnce reports whether a run of a whole set measures the scenario with the
-// kind of proxy in the first round only, to save time.
+// RunsOnce reports whether the usual set measures the scenario with the kind of
+// proxy in the first round only, to save time.
 func (s Scenario) RunsOnce(kind proxyproc.ProxyKind) bool {
-	return s.OnlyInFullSuite || s.slow || s.slowWithEnvoy && kind.IsEnvoy
+	return s.slow || s.slowWithEnvoy && kind.IsEnvoy
 }
 
 // These are the names of the benchmark scenarios that performance targets refer
@@ -83,24 +83,20 @@ const (
 func Scenarios() []Scenario {
 	scenarios := []Scenario{
 		{
-			Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true,
+			Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true, OnlyInFullSuite: true,
 			runLoad: closedLoopLoad(1, 1),
 		},
 		{
 			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
-			HasFloor: true, runLoad: closedLoopLoad(2, 50),
+			HasFloor: true, slow: true, runLoad: closedLoopLoad(2, 50),
 		},
 		{
 			Name: Scenario4Conns99Tunnels, Description: "closed loop, 4 connections × 99 tunnels", InShortSuite: true,
 			HasFloor: true, runLoad: closedLoopLoad(4, 99),
 		},
 		{
-			Name: "50x8", Description: "closed loop, 50 connections × 8 tunnels", OnlyInFullSuite: true,
-			runLoad: closedLoopLoad(50, 8),
-		},
-		{
 			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
-			InShortSuite: true, runLoad: tunnelChurnLoad(2, 25),
+			InShortSuite: true, slow: true, runLoad: tunnelChurnLoad(2, 25),
 		},
 		{
 			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", OnlyInFullSuite: true,
@@ -112,15 +108,11 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
-			InShortSuite: true, slowWithEnvoy: true, runLoad: newIdleTunnelWorkload(100, 99),
+			InShortSuite: true, slow: true, runLoad: newIdleTunnelWorkload(100, 99),
 		},
 		{
 			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
 			InShortSuite: true, HasFloor: true, runLoad: downloadLoop(2, 8, 1<<20),
-		},
-		{
-			Name: "bodies-0", Description: "closed loop, responses without a body, 2 connections × 50 tunnels",
-			OnlyInFullSuite: true, runLoad: downloadLoop(2, 50, 0),
 		},
 		{
 			Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
@@ -128,17 +120,16 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
-			OnlyInFullSuite: true,
-			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: uploadLoop(2, 8, 1<<20),
 		},
 		{
 			Name: "downloads", Description: "eight concurrent 150 MB downloads",
-			HasFloor: true, runLoad: concurrentDownloads(8, 150_000_000, 0),
+			OnlyInFullSuite: true, HasFloor: true, runLoad: concurrentDownloads(8, 150_000_000, 0),
 		},
 		{
 			Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s",
-			runLoad: concurrentDownloads(8, 150_000_000, 25_000_000),
+			OnlyInFullSuite: true, runLoad: concurrentDownloads(8, 150_000_000, 25_000_000),
 		},
 	}
 	// The policy scenarios use the concurrency of 2x50. With fewer concurrent
@@ -147,18 +138,17 @@ func Scenarios() []Scenario {
 	// 10,000 policies, Envoy takes milliseconds per request, so its request
 	// count for a window varies by about a hundred. That limits the precision
 	// of Envoy's result.
-	for _, n := range []int{1, 100, 1000, 10_000} {
+	for _, n := range []int{1, 1000, 10_000} {
 		scenarios = append(scenarios, Scenario{
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
 				"like 2x50, with policies on method, path and client (%s in all), of which the last matches",
 				formatThousands(n)),
 			Policy:          testmesh.AllowPolicyOptions{PolicyCount: n, MatchPrincipal: true},
-			OnlyInFullSuite: n != 1 && n != 10_000,
-			slowWithEnvoy:   n == 10_000, runLoad: closedLoopLoad(2, 50),
+			OnlyInFullSuite: true, runLoad: closedLoopLoad(2, 50),
 		})
 	}
-	return slices.Concat(scenarios, fixedRequestRateScenarios(), idleCPUScenarios(), http2Scenarios(),
-		fairnessScenarios(),
+	return slices.Concat(meshScenarios(), scenarios, fixedRequestRateScenarios(), idleCPUScenarios(),
+		http2Scenarios(), fairnessScenarios(),
 		tcpScenarios(), telemetryScenarios(), wrkScenarios(), cpuScalingScenarios(),
 		manyServicesScenarios(), jwtScenarios(), filterScenarios(), highLatencyScenarios())
 }

@@ -25,7 +25,7 @@ func cpuScalingScenarios() []Scenario {
 		Name: ScenarioTwoCoreScaling,
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that "+
 			"cannot be indexed", formatThousands(numPoliciesToMakeProxyCPUBound)),
-		InShortSuite: true, customMeasureFunc: measureTwoCoreSpeedup,
+		InShortSuite: true, OnlyInFullSuite: true, customMeasureFunc: measureTwoCoreSpeedup,
 		Policy: testmesh.AllowPolicyOptions{PolicyCount: numPoliciesToMakeProxyCPUBound, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {
 			cs, err := s.dial(ctx, 1)

@@ -19,7 +19,7 @@ const (
 	smallRequestTunnels    = 20
 	smallRequestsPerSecond = 2000
 	downloadCount          = 10
-	downloadBytes          = 100_000_000
+	downloadBytes          = 1_000_000_000
 	// downloadBytesPerSecond is the rate at which the client reads a large
 	// response, in bytes per second. At this rate, the download outlasts the
 	// measurement.
@@ -37,14 +37,14 @@ func fairnessScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: ScenarioSmallRequests, Description: small, OfferedRate: smallRequestsPerSecond, HasFloor: true,
-			runLoad: smallRequestsDuringDownloads(nil),
+			OnlyInFullSuite: true, runLoad: smallRequestsDuringDownloads(nil),
 		},
 		{
-			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 100 MB downloads",
-			OfferedRate: smallRequestsPerSecond,
-			runLoad:     smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 1 GB downloads",
+			OfferedRate: smallRequestsPerSecond, OnlyInFullSuite: true,
+			runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
 		},
-		{Name: "small-flowing", Description: small + ", plus ten 100 MB downloads at 10 MB/s each",
+		{Name: "small-flowing", Description: small + ", plus ten downloads at 10 MB/s each", OnlyInFullSuite: true,
 			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads(
 				func(t *load.Tunnel, r *load.Request) error {
 					r.ReadBytesPerSecond = downloadBytesPerSecond
@@ -91,7 +91,6 @@ func smallRequestsDuringDownloads(
 			}
 		}
 		w := s.measurementWindow()
-		w.Duration = min(w.Duration, 3*time.Second) // thousands of requests suffice for a P99
 		if err := s.recordResult(load.RunOpenLoop(ctx, ts, s.request, smallRequestsPerSecond, w)); err != nil {
 			return err
 		}

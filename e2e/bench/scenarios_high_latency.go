@@ -33,13 +33,15 @@ func highLatencyScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(format, "from the client"), InShortSuite: true,
-			Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			OnlyInFullSuite: true,
+			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),
 		},
 		{
 			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(format, "to the client"), InShortSuite: true,
+			OnlyInFullSuite: true,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
 			}),

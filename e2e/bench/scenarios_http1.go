@@ -66,7 +66,7 @@ func newIdleTunnelWorkload(conns, tunnelsPerConn int) func(context.Context, *sce
 		if err := sleep(ctx, memorySettleTime); err != nil {
 			return err
 		}
-		m, err := proxyproc.MemoryOf(s.proxy.PID())
+		m, err := s.memory.read()
 		if err != nil {
 			return err
 		}

@@ -18,7 +18,7 @@ const ScenarioGRPC = "grpc"
 func http2Scenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: ScenarioGRPC, InShortSuite: true,
+			Name: ScenarioGRPC, InShortSuite: true, slow: true,
 			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
 			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
 			warmUp:  warmUpHTTP2(newUnaryGRPCRequest, deniedHTTP2Request("GET")),

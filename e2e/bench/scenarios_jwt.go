@@ -30,8 +30,8 @@ func jwtScenarios() []Scenario {
 	return []Scenario{{
 		Name:         ScenarioJWT,
 		Description:  "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
-		InShortSuite: true,
-		UseJWT:       true, warmUp: warmUpWithJWT, runLoad: closedLoopLoad(2, 50),
+		InShortSuite: true, slow: true,
+		UseJWT: true, warmUp: warmUpWithJWT, runLoad: closedLoopLoad(2, 50),
 	}}
 }
 

@@ -19,12 +19,12 @@ const (
 // chart shows, in order of increasing request rate.
 func fixedRequestRateScenarios() []Scenario {
 	var scenarios []Scenario
-	for _, rate := range []int{100, 500, 1000, 2000, 5000} {
+	for _, rate := range []int{100, 2000, 5000} {
 		scenarios = append(scenarios, Scenario{
 			Name: fmt.Sprintf("open-%d", rate),
 			Description: fmt.Sprintf("open loop, %s requests/s over %d connections × %d tunnels",
 				formatThousands(rate), rateSeriesConns, rateSeriesTunnelsPerConn),
-			OfferedRate: rate, HasFloor: true, InShortSuite: rate == 5000,
+			OfferedRate: rate, HasFloor: true, InShortSuite: rate == 5000, slow: true,
 			runLoad: openLoopLoad(rateSeriesConns, rateSeriesTunnelsPerConn),
 		})
 	}
@@ -39,14 +39,7 @@ func openLoopLoad(conns, tunnelsPerConn int) func(context.Context, *scenarioRun)
 		if err != nil {
 			return err
 		}
-		w := s.measurementWindow()
-		if s.sample.OfferedRate <= 100 {
-			// Requests cost so little here that cleaning up after the setup
-			// would distort the result, and a P99 needs several hundred
-			// samples.
-			w.Warmup, w.Duration = 4*w.Warmup, 2*w.Duration
-		}
-		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, s.sample.OfferedRate, w))
+		return s.recordResult(load.RunOpenLoop(ctx, ts, s.request, s.sample.OfferedRate, s.measurementWindow()))
 	}
 }
 
@@ -61,7 +54,7 @@ const keepaliveInterval = 10 * time.Second
 
 func idleCPUScenarios() []Scenario {
 	return []Scenario{{
-		Name: ScenarioIdleCPU, HasFloor: true, slow: true, runLoad: measureIdleCPU,
+		Name: ScenarioIdleCPU, HasFloor: true, OnlyInFullSuite: true, runLoad: measureIdleCPU,
 		Description: fmt.Sprintf("%d connections × %d open tunnels, no requests",
 			rateSeriesConns, rateSeriesTunnelsPerConn),
 	}}

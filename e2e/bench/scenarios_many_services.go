@@ -45,12 +45,12 @@ import (
 // include the time to transmit and parse the push.
 func manyServicesScenarios() []Scenario {
 	var scenarios []Scenario
-	for _, n := range []int{1, 1000, 10_000} {
+	for _, n := range []int{1000, 10_000} {
 		scenarios = append(scenarios, Scenario{
 			Name: "services-" + strconv.Itoa(n),
 			Description: fmt.Sprintf("startup, memory and configuration updates with services (%s in all)",
 				formatThousands(n)),
-			OnlyInFullSuite: n != 10_000, slowWithEnvoy: true,
+			OnlyInFullSuite: n != 10_000, slow: true,
 			customMeasureFunc: func(
 				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
 			) (*Sample, error) {
@@ -80,6 +80,7 @@ type largeMeshBenchmark struct {
 	backends          [2]*backend.Server
 	serviceCount      int
 	clientTarget      load.Target
+	memory            *memoryMeter
 }
 
 func (l *Lab) measureManyServices(
@@ -126,7 +127,7 @@ func (l *Lab) measureManyServices(
 
 	runtime.GC() // collect setup garbage before timing
 	began := time.Now()
-	proxy, err := kind.Start(ctx, proxyproc.ProxySetup{
+	proxy, memory, err := l.startProxy(ctx, kind, proxyproc.ProxySetup{
 		Config: config, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1),
 		CPUs:         l.ProxyCPUs,
 		ControlPlane: m.controlPlane,
@@ -134,6 +135,8 @@ func (l *Lab) measureManyServices(
 	if err != nil {
 		return nil, err
 	}
+	m.memory = memory
+	defer memory.stop()
 	defer func() {
 		if stopErr := proxy.Stop(); stopErr != nil {
 			err = errors.Join(err, stopErr)
@@ -184,7 +187,7 @@ func (m *largeMeshBenchmark) run(
 	if err := sleep(ctx, memorySettleTime); err != nil {
 		return err
 	}
-	if sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
+	if sample.Memory, err = m.memory.read(); err != nil {
 		return err
 	}
 	m.lab.saveProfile(proxy, sample, "heap", 0)

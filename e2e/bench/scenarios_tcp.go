@@ -18,12 +18,11 @@ func tcpScenarios() []Scenario {
 		return Scenario{
 			Name: name, Description: "TCP echo with 500-byte messages, " + description, PortProtocol: testmesh.TCP,
 			Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true}, HasFloor: true, OfferedRate: rate,
-			warmUp: warmUpTCP, runLoad: tcpEchoLoad(conns, tunnelsPerConn),
+			OnlyInFullSuite: rate > 0, slow: true, warmUp: warmUpTCP, runLoad: tcpEchoLoad(conns, tunnelsPerConn),
 		}
 	}
 	return []Scenario{
 		echo("l4", "closed loop, 2 connections × 50 tunnels", 2, 50, 0),
-		echo("l4-4x99", "closed loop, 4 connections × 99 tunnels", 4, 99, 0),
 		echo("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels", 8, 50, 5000),
 	}
 }

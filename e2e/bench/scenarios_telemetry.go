@@ -16,30 +16,27 @@ import (
 // access logs, tracing and metrics. By default, access logs are off and tracing
 // samples only one request in a hundred.
 func telemetryScenarios() []Scenario {
-	var scenarios []Scenario
-	for _, load := range []struct{ conns, tunnelsPerConn int }{{2, 50}, {4, 99}} {
-		size := fmt.Sprintf("%dx%d", load.conns, load.tunnelsPerConn)
-		scenarios = append(scenarios, Scenario{
-			Name: "access-log-" + size, Description: "like " + size +
-				", with Istio's default access log written to a pipe",
-			OnlyInFullSuite: true,
-			AccessLog:       true, runLoad: closedLoopLoad(load.conns, load.tunnelsPerConn),
-		}, Scenario{
-			Name: "tracing-100-" + size, Description: "like " + size +
-				", with every request traced to a Zipkin collector", OnlyInFullSuite: true,
-			Tracing: true, runLoad: closedLoopLoad(load.conns, load.tunnelsPerConn),
-		})
+	return []Scenario{
+		{
+			Name: "access-log-2x50", Description: "like 2x50, with Istio's default access log written to a pipe",
+			OnlyInFullSuite: true, AccessLog: true, runLoad: closedLoopLoad(2, 50),
+		},
+		{
+			Name: "tracing-100-2x50", Description: "like 2x50, with every request traced to a Zipkin collector",
+			OnlyInFullSuite: true, Tracing: true, runLoad: closedLoopLoad(2, 50),
+		},
+		{
+			Name:            ScenarioTelemetryOff,
+			Description:     "like 2x50, with all telemetry off, including Istio's default metrics",
+			OnlyInFullSuite: true, DisableMetrics: true, runLoad: closedLoopLoad(2, 50),
+		},
+		{
+			Name:            ScenarioTelemetryOn,
+			Description:     "like 2x50, with metrics, Istio's default access log and 1% tracing",
+			OnlyInFullSuite: true, AccessLog: true, Tracing: true, TraceSamplePercent: 1,
+			runLoad: closedLoopLoad(2, 50),
+		},
 	}
-	return append(scenarios,
-		Scenario{
-			Name:           ScenarioTelemetryOff,
-			Description:    "like 2x50, with all telemetry off, including Istio's default metrics",
-			DisableMetrics: true, runLoad: closedLoopLoad(2, 50),
-		}, Scenario{
-			Name:        ScenarioTelemetryOn,
-			Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
-			AccessLog:   true, Tracing: true, TraceSamplePercent: 1, runLoad: closedLoopLoad(2, 50),
-		})
 }
 
 // telemetrySinks holds the receivers that count the proxy's access log lines

@@ -14,7 +14,7 @@
 // A tunnel that begins with the HTTP/2 preface carries HTTP/2, which supports
 // GET / and gRPC (see http2.go). A tunnel whose first byte is 0 is echoed (see
 // tcp_echo.go). The backend is not a general-purpose server: it resets the
-// tunnel on any other request.
+// tunnel on any other request. [Server.SetService] selects other responses.
 package backend
 
 import (
@@ -65,6 +65,7 @@ type Server struct {
 	requestCount, tunnelCount, connCount atomic.Int64
 	firstUnexpectedRequestErr            atomic.Pointer[error]
 	requiredHeader                       atomic.Pointer[[]byte]
+	service                              atomic.Pointer[string]
 }
 
 // Start starts a Server on addr, which is normally ip:15008. Like ztunnel, the
@@ -154,6 +155,7 @@ const maxRequestHeaderBytes = 2048
 func (s *Server) serveTunnel(st *h2.Stream) {
 	buf := make([]byte, maxRequestHeaderBytes)
 	have := 0
+	var scratch []byte
 	for {
 		if isEchoMessage(buf[:have]) {
 			s.echo(st, buf[:have])
@@ -184,7 +186,7 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 			return
 		}
 		extraBytes := buf[end+len(crlfcrlf) : have]
-		read, err := s.respond(st, buf[:end], extraBytes)
+		read, err := s.respond(st, buf[:end], extraBytes, &scratch)
 		if err != nil {
 			return
 		}
@@ -209,8 +211,15 @@ func responseHeader(length int64) []byte {
 // respond sends the response to a request whose header block has been read.
 // extraBytes holds the bytes received after the header block. respond returns
 // the number of those bytes that belonged to the request body.
-func (s *Server) respond(st *h2.Stream, request, extraBytes []byte) (read int, err error) {
+func (s *Server) respond(st *h2.Stream, request, extraBytes []byte, scratch *[]byte) (read int, err error) {
 	s.requestCount.Add(1)
+	if service := s.service.Load(); service != nil {
+		read, err := respondAsService(st, *service, request, extraBytes, scratch)
+		if errors.Is(err, errUnexpectedRequest) {
+			s.failStream(st, err)
+		}
+		return read, err
+	}
 	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {
 		err := fmt.Errorf("request lacks the header %q: %q", *w, request)
 		s.failStream(st, err)

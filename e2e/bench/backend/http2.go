@@ -51,8 +51,12 @@ func isHTTP2(head []byte) bool { return string(head) == h2lite.Preface[:len("PRI
 func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 	c := &http2Conn{server: s, incompleteGRPCStreams: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)
+	var handler h2lite.Handler = c
+	if service := s.service.Load(); service != nil {
+		handler = &grpcService{conn: c.Conn, server: s, name: *service, streams: map[uint32]*grpcCall{}}
+	}
 	for {
-		switch err := c.ReadAndHandleFrames(c); {
+		switch err := c.ReadAndHandleFrames(handler); {
 		case err == nil:
 		case errors.Is(err, errUnexpectedRequest):
 			s.failStream(st, err)

@@ -1,6 +1,7 @@
 package h2lite
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -56,6 +57,10 @@ const (
 // A Conn is one side of an HTTP/2 connection. It is not safe for concurrent
 // use.
 type Conn struct {
+	// OnGoAway, if non-nil, is called for a GOAWAY frame without an error code.
+	// Otherwise, every GOAWAY frame is an error.
+	OnGoAway func()
+
 	rw                     io.ReadWriter
 	remainingClientPreface string
 
@@ -65,6 +70,11 @@ type Conn struct {
 	flowControlBlockedFrames []byte // frames waiting for window, in order
 	sendWindow               int64  // the peer's connection window
 	bytesSinceWindowUpdate   uint32
+	peerStreamWindow         int64 // the initial one
+	largeBodies              map[uint32]*largeBody
+
+	encoder *hpack.Encoder // for QueueFields; writes to encoded
+	encoded bytes.Buffer
 
 	hpackDecoder                *hpack.Decoder
 	decodedHeaders              []hpack.HeaderField
@@ -94,7 +104,8 @@ func NewServer(rw io.ReadWriter, read []byte) *Conn {
 func newConn(rw io.ReadWriter) *Conn {
 	c := &Conn{
 		rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow,
-		hpackDecoder: hpack.NewDecoder(hpackTableSize, nil),
+		hpackDecoder:     hpack.NewDecoder(hpackTableSize, nil),
+		peerStreamWindow: initialConnWindow, largeBodies: map[uint32]*largeBody{},
 	}
 	c.hpackDecoder.SetEmitFunc(func(f hpack.HeaderField) { c.decodedHeaders = append(c.decodedHeaders, f) })
 	return c
@@ -141,12 +152,9 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 // queueFrame appends a frame to the write buffer. If the peer's window is too
 // small, the frame and all later frames are held in flowControlBlockedFrames.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
-	switch {
-	case len(c.flowControlBlockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:
+	if len(c.flowControlBlockedFrames) > 0 || typ == frameData && !c.takeWindow(stream, int64(len(p))) {
 		c.flowControlBlockedFrames = appendFrame(c.flowControlBlockedFrames, typ, flags, stream, p)
 		return
-	case typ == frameData:
-		c.sendWindow -= int64(len(p))
 	}
 	c.writeBuf = appendFrame(c.writeBuf, typ, flags, stream, p)
 }
@@ -157,11 +165,8 @@ func (c *Conn) queueFramesThatFitSendWindow() {
 	at := 0
 	for at < len(c.flowControlBlockedFrames) {
 		n, typ := frameLen(c.flowControlBlockedFrames[at:]), c.flowControlBlockedFrames[at+3]
-		if typ == frameData {
-			if int64(n) > c.sendWindow {
-				break
-			}
-			c.sendWindow -= int64(n)
+		if typ == frameData && !c.takeWindow(binary.BigEndian.Uint32(c.flowControlBlockedFrames[at+5:]), int64(n)) {
+			break
 		}
 		c.writeBuf = append(c.writeBuf, c.flowControlBlockedFrames[at:at+frameHeaderLen+n]...)
 		at += frameHeaderLen + n
@@ -263,14 +268,20 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	case frameWindowUpdate:
 		if len(p) == 4 && stream == 0 {
 			c.sendWindow += int64(binary.BigEndian.Uint32(p))
-			c.queueFramesThatFitSendWindow()
+		} else if b := c.largeBodies[stream]; len(p) == 4 && b != nil {
+			b.credit += int64(binary.BigEndian.Uint32(p))
 		}
+		c.queueFramesThatFitSendWindow()
 		return nil
 	case framePriority:
 		return nil
 	case frameRSTStream:
 		return fmt.Errorf("h2lite: stream %d was reset: %x", stream, p)
 	case frameGoAway:
+		if c.OnGoAway != nil && len(p) >= 8 && binary.BigEndian.Uint32(p[4:]) == 0 {
+			c.OnGoAway()
+			return nil
+		}
 		return fmt.Errorf("h2lite: received GOAWAY: %q", p)
 	default:
 		return fmt.Errorf("h2lite: unsupported frame type %d", typ)
@@ -326,8 +337,11 @@ func (c *Conn) handleSettings(flags byte, p []byte) error {
 			return fmt.Errorf("h2lite: the peer's header table size of %d bytes is too small", value)
 		case id == settingInitialWindow && value < maxFrameSize:
 			return fmt.Errorf("h2lite: the peer's initial window size of %d bytes is too small", value)
+		case id == settingInitialWindow:
+			c.peerStreamWindow = int64(value)
 		}
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, flagAck, 0, nil)
+	c.queueFramesThatFitSendWindow()
 	return nil
 }

@@ -11,7 +11,7 @@
 // dynamic table, and later blocks refer to it.
 //
 // This is not a general-purpose implementation. A header block must fit in one
-// frame, and a message must fit in a stream's initial window. A reset, a GOAWAY
-// or an invalid frame terminates the connection with an error, because none of
-// them may occur during a measurement.
+// frame, and only [Conn.QueueBody] observes a stream's window. A reset, an
+// invalid frame or an unexpected GOAWAY terminates the connection with an error,
+// because none of them may occur during a measurement.
 package h2lite

@@ -57,3 +57,13 @@ func (c *Conn) encodedBlock(h *PreencodedHeaders, i int) []byte {
 		return h.repeatUseEncodings[i]
 	}
 }
+
+// Value returns the value of the named header, or "" if fields has none.
+func Value(fields []hpack.HeaderField, name string) string {
+	for _, f := range fields {
+		if f.Name == name {
+			return f.Value
+		}
+	}
+	return ""
+}

@@ -96,15 +96,19 @@ func (c *HBONEConn) Close() {
 // OpenTunnel opens a tunnel to the target's authority. The CONNECT request has
 // the same headers that ztunnel sends.
 func (c *HBONEConn) OpenTunnel() (*Tunnel, error) {
+	return c.openTunnel(c.target.ConnectAuthority, c.target.Host)
+}
+
+func (c *HBONEConn) openTunnel(authority, host string) (*Tunnel, error) {
 	fields := [][2]string{
 		{
 			"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1",
 		},
-		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
+		{"forwarded", `for="10.244.0.9:41234";host=` + host},
 		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
 	}
 	if c.ztunnelLikeConn != nil {
-		s, err := c.ztunnelLikeConn.Connect(c.target.ConnectAuthority, fields...)
+		s, err := c.ztunnelLikeConn.Connect(authority, fields...)
 		if err != nil {
 			return nil, err
 		}
@@ -114,7 +118,7 @@ func (c *HBONEConn) OpenTunnel() (*Tunnel, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := message.Head{Method: "CONNECT", Authority: c.target.ConnectAuthority}
+	h := message.Head{Method: "CONNECT", Authority: authority}
 	for _, f := range fields {
 		h.Fields.Append(f[0], f[1])
 	}
@@ -124,14 +128,14 @@ func (c *HBONEConn) OpenTunnel() (*Tunnel, error) {
 	for {
 		end, err := s.ReadHead(&h)
 		if err != nil {
-			return nil, fmt.Errorf("CONNECT %s: %w", c.target.ConnectAuthority, err)
+			return nil, fmt.Errorf("CONNECT %s: %w", authority, err)
 		}
 		if h.IsInformational() {
 			continue
 		}
 		if h.Status != 200 || end {
 			s.Reset(message.Cancel)
-			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.ConnectAuthority, h.Status)
+			return nil, fmt.Errorf("CONNECT %s: status %d", authority, h.Status)
 		}
 		return &Tunnel{connectStream: s}, nil
 	}
@@ -232,8 +236,26 @@ func (t *Tunnel) DoWithoutReadingBody(r *Request) error {
 // sendAndReadHeaders sends r, then reads and checks the response headers. It
 // returns the part of the body that was read along with them.
 func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
-	if _, err := t.connectStream.Write(r.WireBytes); err != nil {
+	head, bodyStart, err := t.exchangeHeaders(r.WireBytes)
+	if err != nil {
 		return nil, err
+	}
+	status, length, err := parseResponseHeader(head)
+	if err != nil {
+		return nil, err
+	}
+	if status != r.WantStatus || length != r.WantBodyLength {
+		return nil, fmt.Errorf("got response %d with %d bytes, want %d with %d: %q %q", status, length, r.WantStatus,
+			r.WantBodyLength, head, bodyStart)
+	}
+	return bodyStart, nil
+}
+
+// exchangeHeaders sends request. It returns the response's header block and the
+// part of the body that was read along with it.
+func (t *Tunnel) exchangeHeaders(request []byte) (head, bodyStart []byte, err error) {
+	if _, err := t.connectStream.Write(request); err != nil {
+		return nil, nil, err
 	}
 	if t.buf == nil {
 		t.buf = make([]byte, maxResponseHeaderBytes)
@@ -241,24 +263,16 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (bodyStart []byte, err error) {
 	have, end := 0, -1
 	for end < 0 {
 		if have == len(t.buf) {
-			return nil, fmt.Errorf("response headers exceed %d bytes", maxResponseHeaderBytes)
+			return nil, nil, fmt.Errorf("response headers exceed %d bytes", maxResponseHeaderBytes)
 		}
 		n, err := t.connectStream.Read(t.buf[have:])
 		have += n
 		if err != nil {
-			return nil, fmt.Errorf("reading the response headers after %q: %w", t.buf[:have], eofAsUnexpected(err))
+			return nil, nil, fmt.Errorf("reading the response headers after %q: %w", t.buf[:have], eofAsUnexpected(err))
 		}
 		end = bytes.Index(t.buf[:have], crlfcrlf)
 	}
-	status, length, err := parseResponseHeader(t.buf[:end])
-	if err != nil {
-		return nil, err
-	}
-	if status != r.WantStatus || length != r.WantBodyLength {
-		return nil, fmt.Errorf("got response %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus,
-			r.WantBodyLength, t.buf[:have])
-	}
-	return t.buf[end+len(crlfcrlf) : have], nil
+	return t.buf[:end], t.buf[end+len(crlfcrlf) : have], nil
 }
 
 // readBody reads the rest of the response body and checks it against the

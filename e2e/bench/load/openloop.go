@@ -27,9 +27,9 @@ func RunOpenEchoLoop(
 
 // openLoop calls do at the given rate per second, with each tunnel in turn. It
 // calls sleep to wait for the next request's due time.
-func openLoop(
-	ctx context.Context, tunnels []*Tunnel, rate int, w MeasurementWindow, sleep func(time.Duration),
-	do func(*Tunnel) error,
+func openLoop[T any](
+	ctx context.Context, tunnels []T, rate int, w MeasurementWindow, sleep func(time.Duration),
+	do func(T) error,
 ) (*Result, error) {
 	run := newLoadRun()
 	// The run fails if a tunnel falls so far behind that its queue overflows.

@@ -1,7 +1,10 @@
 package proxyproc
 
 import (
+	"bytes"
 	"context"
+	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -34,6 +37,10 @@ type ProxySetup struct {
 	// control plane, for tests that put an intermediary between the two. If it
 	// is empty, the waypoint connects directly.
 	DiscoveryAddress string
+	// Cgroup, if non-nil, is the cgroup in which the proxy runs.
+	Cgroup *Cgroup
+	// IstioStats limits Envoy to the statistics that Istio enables by default.
+	IstioStats bool
 }
 
 // startCommand starts cmd on the proxy's CPUs, with its standard output
@@ -41,6 +48,11 @@ type ProxySetup struct {
 func (s ProxySetup) startCommand(cmd *exec.Cmd) error {
 	if s.Stdout != nil {
 		cmd.Stdout = s.Stdout
+	}
+	if s.Cgroup != nil {
+		if err := s.Cgroup.adopt(cmd); err != nil {
+			return err
+		}
 	}
 	return StartOnCPUs(s.CPUs, cmd)
 }
@@ -123,6 +135,9 @@ func Envoy(binary string) ProxyKind {
 	return ProxyKind{Name: "envoy", SupportsXDS: true, IsEnvoy: true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
 			bootstrap, err := envoyBootstrap(s)
+			if err == nil && s.IstioStats {
+				bootstrap, err = testmesh.WithIstioStats(bootstrap)
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -146,4 +161,25 @@ func envoyBootstrap(s ProxySetup) ([]byte, error) {
 		return nil, err
 	}
 	return testmesh.EnvoyBootstrap(r, s.Identity)
+}
+
+// Scrape fetches /stats/prometheus from Envoy or gowaypoint. It returns an
+// error if the response lacks the proxy's request metrics.
+func Scrape(ctx context.Context, p Proxy) (err error) {
+	var text []byte
+	var want string
+	switch p := p.(type) {
+	case *envoy.Process:
+		want = "rbac_allowed"
+		text, err = p.AdminRequest(ctx, http.MethodGet, "/stats/prometheus")
+	case *waypointProcess:
+		want = "istio_requests_total"
+		text, err = httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", p.statusPort))
+	default:
+		return fmt.Errorf("%T has no metrics", p)
+	}
+	if err == nil && !bytes.Contains(text, []byte(want)) {
+		return fmt.Errorf("/stats/prometheus lacks %s", want)
+	}
+	return err
 }

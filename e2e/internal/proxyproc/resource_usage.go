@@ -135,6 +135,11 @@ type MemoryUsage struct {
 	ResidentBytes     int64 `json:"resident"`  // VmRSS, including pages of the binary
 	AnonymousBytes    int64 `json:"anonymous"` // RssAnon: heap and stacks
 	PeakResidentBytes int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
+
+	// MemoryOf does not set these fields. They need a [Cgroup] or sampling.
+	WorkingSetBytes     int64 `json:"working_set,omitempty"`
+	PeakWorkingSetBytes int64 `json:"peak_working_set,omitempty"`
+	PeakAnonymousBytes  int64 `json:"peak_anonymous,omitempty"`
 }
 
 // MemoryOf returns the current memory usage of process pid.

@@ -350,14 +350,14 @@ func (p *ControlPlane) DeltaAggregatedResources(
 			}
 			return err
 		case req := <-requests:
-			if req.GetResponseNonce() != "" {
-				p.unackedResponseCount.Add(-1)
-			}
 			if e := req.GetErrorDetail(); e != nil {
 				select {
 				case p.NACKs <- req.GetTypeUrl() + ": " + e.GetMessage():
 				default:
 				}
+			}
+			if req.GetResponseNonce() != "" {
+				p.unackedResponseCount.Add(-1)
 			}
 			resp := p.responseFor(req, !seen[req.GetTypeUrl()])
 			seen[req.GetTypeUrl()] = true
@@ -418,11 +418,11 @@ func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discove
 		}
 		ready = append(ready, m)
 	}
+	p.unackedResponseCount.Add(int64(len(ready)))
 	if began != nil {
 		began <- time.Now()
 	}
 	for _, m := range ready {
-		p.unackedResponseCount.Add(1)
 		if err := s.grpcStream.SendMsg(m); err != nil {
 			return err
 		}

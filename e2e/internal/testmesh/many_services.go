@@ -131,6 +131,11 @@ func marshalDeterministic(m proto.Message) ([]byte, error) {
 
 // Listener returns the listener main_internal with services 0 through count-1.
 func (m *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error) {
+	return m.listener(count, func(int) []byte { return m.serializedFilterChain })
+}
+
+// listener is like Listener, with the template chain(i) for service i.
+func (m *ServiceXDSGenerator) listener(count int, chain func(i int) []byte) (*discoveryv3.Resource, error) {
 	one := m.ipMatcher.GetRangeMatchers()[0]
 	ranges := &matcherv3.IPMatcher{}
 	raw, err := marshalDeterministic(one)
@@ -159,7 +164,7 @@ func (m *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error)
 	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
 	for i := range count {
 		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType),
-			substituteNthServiceName(m.serializedFilterChain, i))
+			substituteNthServiceName(chain(i), i))
 	}
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
@@ -298,4 +303,22 @@ func grpcCluster(name string, at netip.AddrPort) jsonObject {
 			},
 		},
 	}
+}
+
+// WithIstioStats returns the Envoy bootstrap with a filter for statistics like
+// Istio's default. Without it, Envoy keeps about a hundred for each cluster.
+func WithIstioStats(bootstrap []byte) ([]byte, error) {
+	var b jsonObject
+	if err := json.Unmarshal(bootstrap, &b); err != nil {
+		return nil, err
+	}
+	var patterns []any
+	for _, prefix := range []string{"cluster_manager", "listener_manager", "server", "cluster.control", "wasm"} {
+		patterns = append(patterns, jsonObject{"prefix": prefix})
+	}
+	for _, suffix := range []string{"rbac.allowed", "rbac.denied", "shadow_allowed", "shadow_denied"} {
+		patterns = append(patterns, jsonObject{"suffix": suffix})
+	}
+	b["stats_config"] = jsonObject{"stats_matcher": jsonObject{"inclusion_list": jsonObject{"patterns": patterns}}}
+	return json.Marshal(b)
 }

@@ -8,6 +8,7 @@
 //	go run ./bench/cmd/bench -rows growth           # how costs grow with mesh size
 //	go run ./bench/cmd/bench -check                 # fail if a target is missed
 //	go run ./bench/cmd/bench -subjects envoy,nethttp,waypoint
+//	go run ./bench/cmd/bench -rows mesh -subjects baseline,waypoint -baseline OLD
 //
 // To regenerate the report from saved results without measuring again:
 //
@@ -31,6 +32,8 @@ import (
 type commandFlags struct {
 	scenarioNames, proxyNames, jsonFile, waypointBinary      string
 	proxyCPUs, loadGeneratorCPUs, profileDir                 string
+	baselineBinary                                           string
+	longSeconds, longWarmupSeconds                           float64
 	measureSeconds, warmupSeconds                            float64
 	rounds                                                   int
 	checkTargets, allowTargetTolerance, listScenarios, debug bool
@@ -38,8 +41,8 @@ type commandFlags struct {
 }
 
 // scalabilityScenarioName is the value of the -rows flag that runs only the
-// benchmarks of how costs grow with input size. Every predefined set of
-// scenarios also includes those benchmarks.
+// benchmarks of how costs grow with input size. The short and the full set of
+// scenarios also include those benchmarks.
 const scalabilityScenarioName = "growth"
 
 func main() {
@@ -47,16 +50,19 @@ func main() {
 	flag.StringVar(&o.scenarioNames, "rows", "", "comma-separated scenarios to run (default: those of -set)")
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, usual or full")
 	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
-		"comma-separated proxies to measure: envoy, waypoint, haproxy or nethttp; printed ratios are to the first")
-	// The defaults for time keep a run of the full set near 20 minutes.
+		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
+	// The defaults for time keep a run of the usual set under 15 minutes.
+	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for open loops and the mesh workload")
+	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for open loops and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3,
-		"number of rounds; a set runs its slow and supplementary scenarios only once; 0 only reads the -from files")
+		"number of rounds; the usual set runs some scenarios only once; 0 only reads the -from files")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "comma-separated CPUs for the proxy; empty means all")
 	flag.StringVar(&o.loadGeneratorCPUs, "load-cpus", "0",
 		"comma-separated CPUs for the load generator and the backend; empty means all")
 	flag.StringVar(&o.waypointBinary, "waypoint", "", "waypoint binary to measure (default: build this checkout)")
+	flag.StringVar(&o.baselineBinary, "baseline", "", "waypoint binary for the subject baseline")
 	flag.StringVar(&o.jsonFile, "json", "", "file for the raw results (default: .cache/bench/<time>.json)")
 	flag.StringVar(&o.profileDir, "profiles", "",
 		"directory for CPU and heap profiles of the waypoint; profiling distorts the results")

@@ -45,10 +45,11 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 	if err != nil {
 		return err
 	}
+	r.lab.BinaryDir = buildDir
 	report.ProxyNames = strings.Split(o.proxyNames, ",")
 	report.ReferenceProxy = report.ProxyNames[0]
 	for _, name := range report.ProxyNames {
-		kind, err := r.prepareProxy(ctx, name, o.waypointBinary, root, buildDir)
+		kind, err := r.prepareProxy(ctx, name, o, root, buildDir)
 		if err != nil {
 			return err
 		}
@@ -58,7 +59,7 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 	// The growth benchmarks run before this process is pinned, so that their
 	// builds can use all CPUs.
 	wholeSet := o.scenarioNames == ""
-	withGrowth := wholeSet || o.scenarioNames == scalabilityScenarioName
+	withGrowth := wholeSet && o.scenarioSet != bench.ScenarioSetDefault || o.scenarioNames == scalabilityScenarioName
 	if withGrowth {
 		if report.ScalabilityResults, err = bench.MeasureCostScaling(ctx, root); err != nil {
 			return err
@@ -71,7 +72,8 @@ func measure(ctx context.Context, o commandFlags, scenarios []bench.Scenario, re
 	}
 	for round := range o.rounds {
 		// A scenario that is selected by name runs in every round.
-		if err := r.measureRound(ctx, scenarios, wholeSet && round > 0); err != nil {
+		onlyRepeated := wholeSet && o.scenarioSet != bench.ScenarioSetFull && round > 0
+		if err := r.measureRound(ctx, scenarios, onlyRepeated); err != nil {
 			return err
 		}
 	}
@@ -103,6 +105,9 @@ func newRunner(o commandFlags, report *bench.Report) (*runner, error) {
 	}
 	lab.MeasureDuration = time.Duration(o.measureSeconds * float64(time.Second))
 	lab.WarmupDuration = time.Duration(o.warmupSeconds * float64(time.Second))
+	lab.LongDuration = time.Duration(o.longSeconds * float64(time.Second))
+	lab.LongWarmup = time.Duration(o.longWarmupSeconds * float64(time.Second))
+	report.LongSeconds, report.LongWarmupSeconds = o.longSeconds, o.longWarmupSeconds
 	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
 		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil {
 			return nil, err
@@ -145,7 +150,7 @@ func parseCPUList(list string) ([]int, error) {
 // prepareProxy locates the binary of the named proxy, or builds it in buildDir
 // from the module in the directory root.
 func (r *runner) prepareProxy(
-	ctx context.Context, name, waypointBinary, root, buildDir string,
+	ctx context.Context, name string, o commandFlags, root, buildDir string,
 ) (proxyproc.ProxyKind, error) {
 	built := filepath.Join(buildDir, name)
 	switch name {
@@ -153,10 +158,17 @@ func (r *runner) prepareProxy(
 		binary, err := envoy.Binary(ctx)
 		return proxyproc.Envoy(binary), err
 	case bench.ProxyWaypoint:
-		if waypointBinary != "" {
-			return proxyproc.Waypoint(waypointBinary), nil
+		if o.waypointBinary != "" {
+			return proxyproc.Waypoint(o.waypointBinary), nil
 		}
 		return proxyproc.Waypoint(built), proxyproc.Build(ctx, root, "./cmd/waypoint", built)
+	case bench.ProxyBaseline:
+		if o.baselineBinary == "" {
+			return proxyproc.ProxyKind{}, errors.New("the subject baseline needs a binary: set -baseline")
+		}
+		kind := proxyproc.Waypoint(o.baselineBinary)
+		kind.Name = name
+		return kind, nil
 	case bench.ProxyHAProxy:
 		binary, version, err := proxyproc.FindHAProxy(ctx)
 		if err != nil {
@@ -169,7 +181,7 @@ func (r *runner) prepareProxy(
 			proxyproc.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", built)
 	}
 	return proxyproc.ProxyKind{},
-		fmt.Errorf("-subjects: unknown proxy %q: must be envoy, waypoint, haproxy or nethttp", name)
+		fmt.Errorf("-subjects: unknown proxy %q: must be envoy, waypoint, baseline, haproxy or nethttp", name)
 }
 
 // measureRound measures each scenario once with each proxy that it applies to.
@@ -218,7 +230,7 @@ func (r *runner) measureScenario(ctx context.Context, scenario bench.Scenario, k
 	case s.IdleCPUMicrosPerSec > 0:
 		result = fmt.Sprintf("%.0f µs/s, %.1f wake-ups/s, ", s.IdleCPUMicrosPerSec, s.IdleWakeupsPerSec)
 	}
-	fmt.Fprintf(os.Stderr, "%s: %s%.1f MB (took %.1f s)\n", label, result, float64(s.Memory.ResidentBytes)/1e6,
-		time.Since(began).Seconds())
+	fmt.Fprintf(os.Stderr, "%s: %s%.1f MB anonymous (took %.1f s)\n", label, result,
+		float64(s.Memory.AnonymousBytes)/1e6, time.Since(began).Seconds())
 	return nil
 }

@@ -1,0 +1,24 @@
+package proxyproc
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func TestWorkingSetExcludesInactiveFilePages(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"usage": "1000\n", "memory.stat": "cache 500\ninactive_file 100\nactive_file 50\ntotal_inactive_file 300\n",
+	} {
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	for key, want := range map[string]int64{"inactive_file": 900, "total_inactive_file": 700, "missing": 0} {
+		c := Cgroup{dir: dir, usageFile: "usage", inactiveKey: key}
+		if got, err := c.WorkingSet(); got != want || (err != nil) != (want == 0) {
+			t.Errorf("WorkingSet with the key %s = %d, %v; want %d", key, got, err, want)
+		}
+	}
+}
