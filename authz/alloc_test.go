@@ -57,7 +57,7 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 		t.Fatalf("Decide() denied the request, want it allowed:\n%v", set.Explain(r))
 	}
 	if n := testing.AllocsPerRun(100, func() { set.Decide(r) }); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

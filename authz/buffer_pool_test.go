@@ -23,7 +23,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 	e.attributeCache = &requestAttributeCache{attributes: s.indexedRequestAttributes}
 	for i := range s.indexedRequestAttributes {
 		if v := e.attributeCache.valuesOfAttribute(&e, uint8(i), possibleMatch); v.noneOneOrMany == noValue {
-			t.Fatalf("attribute attribute %d is not there has no value, want one", i)
+			t.Fatalf("attribute %d has no value, want one", i)
 		}
 	}
 	var pool sync.Pool

@@ -148,7 +148,7 @@ func TestExplainReportsClosestPolicy(t *testing.T) {
 		}
 	}
 	if got := mustCompileSet(Allow, policyWithClauses("p", a)).Explain(requestWithHeaders()).Nearest; got != 0 {
-		t.Errorf("Explain().Nearest with one policy = the only policy: Explain says %d, want 0", got)
+		t.Errorf("Explain().Nearest with one policy = %d, want 0", got)
 	}
 }
 

@@ -438,13 +438,13 @@ func TestNilPolicySetAllowsRequests(t *testing.T) {
 	var s *PolicySet
 	want := Decision{Allowed: true}
 	if d := s.Decide(&Request{}); d != want || s.Len() != 0 || s.Action() != Allow {
-		t.Errorf("Decide() on a nil set = a nil set says %+v, want %+v", d, want)
+		t.Errorf("Decide() on a nil set = %+v, want %+v", d, want)
 	}
 	if x := s.Explain(&Request{}); !reflect.DeepEqual(x, Explanation{Decision: want, Nearest: -1}) {
-		t.Errorf("Explain() on a nil set = a nil set explains %+v, want allowed without a nearest policy", x)
+		t.Errorf("Explain() on a nil set = %+v, want allowed without a nearest policy", x)
 	}
 	if got := s.Explain(&Request{}).String(); got != "allowed: no policy is enforced\n" {
-		t.Errorf(`Explain() on a nil set = a nil set explains %q, want "allowed: no policy is enforced"`, got)
+		t.Errorf(`Explain() on a nil set = %q, want "allowed: no policy is enforced"`, got)
 	}
 	if (Decision{}).Allowed {
 		t.Error("the zero Decision is allowed, want denied")

@@ -81,16 +81,14 @@ func TestDenyPolicyCanMatchHostsCaseSensitively(t *testing.T) {
 		}
 		r := &Request{HTTP: true, Method: "GET", Path: "/", Authority: "ADMIN0.example"}
 		if s.Decide(r).Allowed {
-			t.Errorf("%d policies: another case passes policies: a host in another letter case was allowed, want it "+
-				"denied", n)
+			t.Errorf("%d policies: a host in another letter case was allowed, want it denied", n)
 		}
 		s.KeepHostCase()
 		if !s.Decide(r).Allowed {
-			t.Errorf("%d policies: another case is denied policies: a host in another letter case was denied, want "+
-				"it allowed", n)
+			t.Errorf("%d policies: a host in another letter case was denied, want it allowed", n)
 		}
 		if r.Authority = "admin0.example"; s.Decide(r).Allowed {
-			t.Errorf("%d policies: the host itself passes policies: the exact host was allowed, want it denied", n)
+			t.Errorf("%d policies: the exact host was allowed, want it denied", n)
 		}
 	}
 	(*PolicySet)(nil).KeepHostCase() // must accept a nil set

@@ -167,6 +167,6 @@ func TestAttributesAreFetchedOnce(t *testing.T) {
 	})...)
 	r := &attributeLookupCounter{fakeFilterState: fakeFilterState{"k": "other"}}
 	if s.Decide(&Request{FilterState: r}); r.filterStateReads != 1 {
-		t.Errorf("Decide() read the filter state it is fetched %d times times, want 1", r.filterStateReads)
+		t.Errorf("Decide() read the filter state %d times, want 1", r.filterStateReads)
 	}
 }

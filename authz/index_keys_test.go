@@ -145,7 +145,7 @@ func TestIndexKeysForEachClauseType(t *testing.T) {
 		}
 	}
 	if got := strings.Count(formatConditions(t, And(newOrOfHeaderClauses(33))), "header"); got != 32 {
-		t.Errorf("extracted %d conditions are read off an And of 33 conditions from an And of 33, want 32", got)
+		t.Errorf("extracted %d conditions from an And of 33, want 32", got)
 	}
 }
 

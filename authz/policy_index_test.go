@@ -376,8 +376,7 @@ func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 	}
 	s := mustCompileSet(Allow, policies...)
 	if len(s.indexedRequestAttributes) != maxIndexedAttributes {
-		t.Errorf("%d attributes are looked up attributes are indexed, want %v",
-			len(s.indexedRequestAttributes), maxIndexedAttributes)
+		t.Errorf("%d attributes are indexed, want %v", len(s.indexedRequestAttributes), maxIndexedAttributes)
 	}
 	for _, p := range policies {
 		h := p.Permissions[0].(*Header)

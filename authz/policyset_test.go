@@ -52,7 +52,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 		}
 	}
 	if all := slices.Collect((*PolicySet)(nil).Decisions()); all != nil {
-		t.Errorf("Decisions() of a nil set = a nil set decides %v, want none", all)
+		t.Errorf("Decisions() of a nil set = %v, want none", all)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestDecisionsForEachAction(t *testing.T) {
 func TestPolicyEvaluationOrder(t *testing.T) {
 	if d := mustCompileSet(Allow, policyWithClauses("rule[2]", Always{}),
 		policyWithClauses("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
-		t.Errorf("Decide() = Compile: %v, want rule[10], which sorts first", d)
+		t.Errorf("Decide() = %v, want rule[10], which sorts first", d)
 	}
 	s, err := CompileOrdered([]Rule{
 		{Deny, policyWithClauses("z", newHeaderEqualsOneClause("a"))},
@@ -109,17 +109,17 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny",
 		"allowed by dry allow"} ||
 		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
-		t.Errorf("Decide() with every stage matching = all match: %v, stage %d, %q, want allowed at stage 4, subject "+
-			"to the provider", v, v.Stage, names(v))
+		t.Errorf("Decide() with every stage matching = %v at stage %d with %q, want allowed at stage 4, subject to "+
+			"the provider", v, v.Stage, names(v))
 	}
 	v = chain.Decide(requestWithHeaders())
 	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} ||
 		v.Stage != 4 || v.Allowed {
-		t.Errorf("Decide() with no stage matching = none matches: %v, stage %d, %q, want denied at stage 4",
+		t.Errorf("Decide() with no stage matching = %v at stage %d with %q, want denied at stage 4",
 			v, v.Stage, names(v))
 	}
 	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
-		t.Errorf("Decide() of an empty chain = no stages: %#v, want allowed at stage -1", v)
+		t.Errorf("Decide() of an empty chain = %#v, want allowed at stage -1", v)
 	}
 }
 

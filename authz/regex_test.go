@@ -137,7 +137,7 @@ func TestRegexCompilesToExpectedGlob(t *testing.T) {
 		}
 	}
 	if got, ok := regexToGlobs("(a"); ok {
-		t.Errorf(`regexToGlobs("(a") = what is no expression is read as %v, true, want false`, got)
+		t.Errorf(`regexToGlobs("(a") = %v, true, want false`, got)
 	}
 }
 

@@ -24,7 +24,7 @@ func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 		t.Errorf("Why() = %+v, want policy b with one reason, and 4 of 4 policies examined", w)
 	}
 	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
-		t.Errorf("Why() with a budget of 4 = within four clauses: %+v, want only policy a examined", w)
+		t.Errorf("Why() with a budget of 4 = %+v, want only policy a examined", w)
 	}
 	r.Headers = fakeHeaders{"x-d": {"yes"}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
@@ -150,16 +150,14 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	s := mustCompileSet(Allow, policyWithClauses("a", newHeaderEqualsOneClause("a")), policyWithClauses("b", many),
 		policyWithClauses("c", newHeaderEqualsOneClause("c")))
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
-		t.Errorf("Why() = it goes on after a policy that is too large: %+v, want it to stop after the oversized "+
-			"policy, with Looked 1 and Spent 2", w)
+		t.Errorf("Why() = %+v, want it to stop after the oversized policy, with Looked 1 and Spent 2", w)
 	}
 	if w := s.Why(requestWithHeaders(), minIndexedOrOperands+2); w.Looked != 1 {
-		t.Errorf("Why() = what is spent on one policy is left for the next: %+v, want the budget shared between "+
-			"policies, with Looked 1", w)
+		t.Errorf("Why() = %+v, want the budget shared between policies, with Looked 1", w)
 	}
 	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
 		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
-		t.Errorf("Why() on a nil set = of a nil set: %+v, want allowed", w)
+		t.Errorf("Why() on a nil set = %+v, want allowed", w)
 	}
 }
 

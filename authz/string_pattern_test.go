@@ -52,7 +52,7 @@ func TestPattern(t *testing.T) {
 func TestRegexErrors(t *testing.T) {
 	for _, expr := range []string{"(", "a)|(b", `\C`, "(?=a)", strings.Repeat("a", maxRegexLength+1)} {
 		if _, err := Regex(expr); err == nil {
-			t.Errorf("Regex(%.20q compiles) succeeded, want an error", expr)
+			t.Errorf("Regex(%.20q) succeeded, want an error", expr)
 		}
 	}
 }

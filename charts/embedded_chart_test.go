@@ -28,7 +28,7 @@ func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 		found[string(m[1])] = append(found[string(m[1])], file)
 	}
 	if len(found) != 1 {
-		t.Errorf("versions = versions differ: %v, want all equal", found)
+		t.Errorf("versions = %v, want all equal", found)
 	}
 }
 

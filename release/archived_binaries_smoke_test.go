@@ -36,7 +36,7 @@ func TestArchivesContainWorkingBinaries(t *testing.T) {
 			}
 			binary := filepath.Join(unpacked, target.binaryName())
 			if info, err := os.Stat(binary); err != nil || info.Mode().Perm() != 0o755 {
-				t.Errorf("Stat() of the binary = the program: %v, mode %v, want mode 0755", err, info.Mode())
+				t.Errorf("Stat() of the binary = mode %v, %v, want 0755", info.Mode(), err)
 			}
 			switch target.os {
 			case "linux":
@@ -143,6 +143,6 @@ func smokeTest(t *testing.T, version string, command ...string) {
 	}
 	out, err := runInDir(t, dir, nil, append(command, "demo", "--once")...)
 	if err != nil || !strings.Contains(out, "403") {
-		t.Errorf("waypoint demo --once = waypoint demo --once: %s, %v, want a 403 in the output", out, err)
+		t.Errorf("waypoint demo --once = %s, %v, want a 403 in the output", out, err)
 	}
 }

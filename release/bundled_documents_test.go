@@ -26,7 +26,7 @@ func TestAbsolutizeLinks(t *testing.T) {
 	}
 	for _, m := range regexp.MustCompile(`\]\(([^)]+)\)`).FindAllSubmatch(absolutizeLinks(page, "1.2.3"), -1) {
 		if target := string(m[1]); !strings.HasPrefix(target, "https://") && !strings.HasPrefix(target, "#") {
-			t.Errorf("the relative link to the link to %s is dead in an archive does not work in an archive", target)
+			t.Errorf("the relative link to %s does not work in an archive", target)
 		}
 	}
 }

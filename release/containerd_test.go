@@ -58,6 +58,6 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 	}
 	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)
 	if err != nil || !strings.Contains(list, "linux/"+strings.Join(linuxArchitectures(releasedTargets(t)), ",linux/")) {
-		t.Errorf("ctr images ls = containerd has %s, %v, want every released architecture", list, err)
+		t.Errorf("ctr images ls = %s, %v, want every released architecture", list, err)
 	}
 }

@@ -32,7 +32,7 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 				if got := mustRun(t, dpkg, "--root="+root, "--status",
 					"gowaypoint"); !strings.Contains(got, "Status: install ok installed") ||
 					!strings.Contains(got, "Version: "+version) {
-					t.Errorf("dpkg --status = dpkg --status: %s, want version %v installed", got, version)
+					t.Errorf("dpkg --status = %s, want version %v installed", got, version)
 				}
 			} else {
 				mustRun(t, "dpkg-deb", "--extract", pkg, root)
@@ -40,7 +40,7 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 			smokeTest(t, version, commandForArch(t, filepath.Join(root, "usr/bin/waypoint"), arch)...)
 			if page := mustRun(t, "gzip", "-dc", filepath.Join(root,
 				"usr/share/man/man1/waypoint.1.gz")); !strings.Contains(page, `.TH "WAYPOINT" "1"`) {
-				t.Errorf("man page = man page %.200s, want the title WAYPOINT(1)", page)
+				t.Errorf("man page = %.200s, want the title WAYPOINT(1)", page)
 			}
 			completion := filepath.Join(root, "usr/share/bash-completion/completions/waypoint")
 			if got := mustRun(t, "bash", "-c",
@@ -51,8 +51,7 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 				script := "PATH=" + filepath.Join(root, "usr/bin") + ":$PATH; waypoint __complete authz ''"
 				if got := mustRun(t, "bash", "-c", script); !strings.Contains(got, "check\t") ||
 					!strings.Contains(got, "lint\t") {
-					t.Errorf("completions of \"waypoint authz\" = after `waypoint authz` come %s, want check and lint",
-						got)
+					t.Errorf(`completions of "waypoint authz" = %s, want check and lint`, got)
 				}
 			}
 			if text := string(readFile(t, filepath.Join(root,

@@ -56,7 +56,7 @@ func TestImageLoadsAndRuns(t *testing.T) {
 	}
 	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil ||
 		len(index.Manifests) != expectedIndexImageCount(t) {
-		t.Fatalf("index = index %+v, %v, want %v images", index, err, expectedIndexImageCount(t))
+		t.Fatalf("index = %+v, %v, want %v images", index, err, expectedIndexImageCount(t))
 	}
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
 		t.Run(arch, func(t *testing.T) {
@@ -105,7 +105,7 @@ func runInChroot(t *testing.T, root, version string) {
 	c.SysProcAttr = &syscall.SysProcAttr{Chroot: root, Credential: &syscall.Credential{Uid: 1337, Gid: 1337}}
 	out, err := c.CombinedOutput()
 	if err != nil || string(out) != version+"\n" {
-		t.Errorf("version in the image = in the image: %s, %v, want %v", out, err, version)
+		t.Errorf("version in the image = %s, %v, want %v", out, err, version)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestMakeImageCrossBuilds(t *testing.T) {
 	got := mustRun(t, skopeo, "inspect", "--override-arch", other,
 		"oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
 	if !strings.Contains(got, `"Architecture": "`+other+`"`) {
-		t.Errorf("skopeo inspect = skopeo inspect: %s, want architecture %v", got, other)
+		t.Errorf("skopeo inspect = %s, want architecture %v", got, other)
 	}
 }
 
@@ -135,17 +135,17 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	mustRun(t, skopeo, "copy", "--quiet", "--insecure-policy", "oci-archive:"+archive, "dir:"+dir)
 	var m ociManifest
 	if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
-		t.Fatalf("manifest = manifest %+v, %v, want one layer", m, err)
+		t.Fatalf("manifest = %+v, %v, want one layer", m, err)
 	}
 	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" ||
 		m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
-		t.Errorf("manifest = Helm does not know %+v, want Helm's media types", m)
+		t.Errorf("manifest = %+v, want Helm's media types", m)
 	}
 	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
 		t.Error("the artifact's layer differs from the packed chart")
 	}
 	if chart := mustRun(t, "tar", "-xzOf", packed,
 		"waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
-		t.Errorf("Chart.yaml = Chart.yaml %s, want version and appVersion %v", chart, version)
+		t.Errorf("Chart.yaml = %s, want version and appVersion %v", chart, version)
 	}
 }

@@ -54,7 +54,7 @@ func TestPushToRegistry(t *testing.T) {
 		mustRun(t, skopeo, "copy", "--insecure-policy", "--dest-tls-verify=false", "--all",
 			"oci-archive:"+archive, name)
 		if got := mustRun(t, skopeo, "inspect", "--tls-verify=false", "--raw", name); !strings.Contains(got, want) {
-			t.Errorf("manifest in the registry = the registry has %s, want it to contain %v", got, want)
+			t.Errorf("manifest in the registry = %s, want it to contain %v", got, want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	screen, _, _ := strings.Cut(string(page), "## Performance")
 	for _, want := range []string{"```\nmake demo\n```", "\nmake build "} {
 		if !strings.Contains(screen, want) {
-			t.Fatalf("the README does not contain the page does not say %q", want)
+			t.Fatalf("the README does not contain %q", want)
 		}
 	}
 	clone := t.TempDir() + "/gowaypoint"
@@ -43,7 +43,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	requests := regexp.MustCompile(
 		`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
 	if len(requests) != 2 {
-		t.Fatalf("the README has the page has %d requests example requests, want 2", len(requests))
+		t.Fatalf("the README has %d example requests, want 2", len(requests))
 	}
 	for _, r := range requests {
 		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") ||
@@ -56,7 +56,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	}
 	_ = demo.Wait() // make exits because of the signal
 	if text := demoOutput.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
-		t.Errorf("the demo's output has a panic or an error:\nit ends with\n%s", text)
+		t.Errorf("the demo's output has a panic or an error:\n%s", text)
 	}
 	if out, err := runInDir(t, clone, nil, "make", "build"); err != nil {
 		t.Fatalf("make build failed: %v\n%v", err, out)

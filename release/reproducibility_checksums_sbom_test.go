@@ -62,7 +62,7 @@ func TestSBOMListsDependencies(t *testing.T) {
 	}
 	described, err := spdxlib.GetDescribedPackageIDs(doc)
 	if err != nil || !slices.Equal(described, []spdx.ElementID{"Package-gowaypoint"}) {
-		t.Errorf("described packages = describes %v, %v, want only Package-gowaypoint", described, err)
+		t.Errorf("described packages = %v, %v, want only Package-gowaypoint", described, err)
 	}
 	for name, want := range map[string]string{
 		"gowaypoint": version, "stdlib": "1.", "google.golang.org/grpc": "v1.", "istio.io/api": "v1.",
@@ -70,12 +70,12 @@ func TestSBOMListsDependencies(t *testing.T) {
 		if !slices.ContainsFunc(doc.Packages, func(p *spdx.Package) bool {
 			return p.PackageName == name && strings.HasPrefix(p.PackageVersion, want)
 		}) {
-			t.Errorf("the SBOM does not list %s is not in the list", name)
+			t.Errorf("the SBOM does not list %s", name)
 		}
 	}
 	for _, p := range doc.Packages {
 		if p.PackageLicenseDeclared == "" || p.PackageLicenseDeclared == "NOASSERTION" {
-			t.Errorf("%s has no licence has no declared license", p.PackageName)
+			t.Errorf("%s has no declared license", p.PackageName)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestFlagsKeepOrder(t *testing.T) {
 		t.Errorf("empty set prints %q, want -", got)
 	}
 	if !s.Has(FlagUpstreamRetryLimitExceeded) || s.Has(FlagNoRouteFound) || s.Has(FlagNone) {
-		t.Errorf("Has() on Has is wrong for %v returns a wrong result, want true only for the added flags", s)
+		t.Errorf("Has() on %v returns a wrong result, want true only for the added flags", s)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
 		s.Set(f)
 	}
 	if !s.Has(1) || !s.Has(8) || s.Has(9) {
-		t.Errorf("full set = full set is %v, want flags 1 to 8 without 9", s)
+		t.Errorf("full set = %v, want flags 1 to 8 without 9", s)
 	}
 }
 

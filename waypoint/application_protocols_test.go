@@ -101,7 +101,7 @@ func TestGRPCLocalReplies(t *testing.T) {
 	tc := testgrpc.NewTestServiceClient(m.newHBONEClient("sleep").grpcConn(grpcServiceAddr))
 	_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "RBAC: access denied") {
-		t.Errorf(`EmptyCall() = denied: %v, want PermissionDenied with "RBAC: access denied"`, err)
+		t.Errorf(`EmptyCall() = %v, want PermissionDenied with "RBAC: access denied"`, err)
 	}
 	m.editMainListener(removeRBACFilters)
 	testutil.Eventually(t, "UNAVAILABLE", func() error {
@@ -161,7 +161,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	}
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
-		t.Errorf("ReadByte() after the close = after the end: %v, want EOF", err)
+		t.Errorf("ReadByte() after the close = %v, want EOF", err)
 	}
 	select {
 	case <-left:

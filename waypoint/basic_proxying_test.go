@@ -151,12 +151,12 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	for range 40 {
 		status, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
 		if status != 200 || !strings.HasPrefix(body, "Hello version: v") {
-			t.Fatalf("GET response = GET: %d %q, want 200 with a greeting", status, body)
+			t.Fatalf("GET response = %d %q, want 200 with a greeting", status, body)
 		}
 		seen[body[:17]] = true
 	}
 	if len(seen) != 2 {
-		t.Errorf("responding versions = both versions answer: %v, want both", seen)
+		t.Errorf("responding versions = %v, want both", seen)
 	}
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
 		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 ||
@@ -168,13 +168,13 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusForbidden {
-		t.Errorf("HEAD status = HEAD: %d, want 403", resp.StatusCode)
+		t.Errorf("HEAD status = %d, want 403", resp.StatusCode)
 	}
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/nowhere", ""); status != 404 {
-		t.Errorf("status without a route = no route: %d, want 404", status)
+		t.Errorf("status without a route = %d, want 404", status)
 	}
 	if status, _ := doRequest(t, c, "POST", "http://helloworld:5000/nowhere", ""); status != 403 {
-		t.Errorf("POST to a path without a route = policy comes before routes: %d, want 403 from the policy", status)
+		t.Errorf("POST to a path without a route = %d, want 403 from the policy", status)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if !strings.HasSuffix(string(body), "GET /hello/b?q=1\n") {
-		t.Errorf("response = the path is normalised: %q, want the normalized path /hello/b?q=1", body)
+		t.Errorf("response = %q, want the normalized path /hello/b?q=1", body)
 	}
 	for h, want := range map[string]string{"Server": "istio-envoy", "Seen-X-Forwarded-Proto": "http",
 		"Seen-X-Forwarded-For":         "",
@@ -205,7 +205,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	}
 	for _, h := range []string{"Date", "X-Envoy-Upstream-Service-Time", "Seen-X-Request-Id"} {
 		if resp.Header.Get(h) == "" {
-			t.Errorf("header no %s is missing", h)
+			t.Errorf("header %s is missing", h)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 	_, err = s.ReadHead(&h)
 	testutil.NoError(t, err)
 	if h.Status != 404 {
-		t.Errorf("status of a request other than CONNECT = not a CONNECT: %d, want 404", h.Status)
+		t.Errorf("status of a request other than CONNECT = %d, want 404", h.Status)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 		line, err := r.ReadString('\n')
 		testutil.NoError(t, err)
 		if line != "220 who are you?\n" {
-			t.Fatalf(`greeting = greeting %q, want "220 who are you?"`, line)
+			t.Fatalf(`greeting = %q, want "220 who are you?"`, line)
 		}
 		_, err = io.WriteString(conn, "me\n")
 		testutil.NoError(t, err)
@@ -288,7 +288,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 		rest, err := io.ReadAll(r)
 		testutil.NoError(t, err)
 		if string(rest) != "hello me\nbye\n" {
-			t.Fatalf(`rest of the session = rest %q, want "hello me" and "bye"`, rest)
+			t.Fatalf(`rest of the session = %q, want "hello me" and "bye"`, rest)
 		}
 	}
 }
@@ -324,7 +324,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 		}
 	}
 	if n := p.tunnelCount.Load(); n != 0 {
-		t.Errorf("the backend got the backend was connected to %d times tunnels, want 0", n)
+		t.Errorf("the backend got %d tunnels, want 0", n)
 	}
 }
 
@@ -353,12 +353,12 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	if status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
-		t.Errorf("HTTP/1.1 response = HTTP/1.1: %d %q, want 200 with the echoed request", status, body)
+		t.Errorf("HTTP/1.1 response = %d %q, want 200 with the echoed request", status, body)
 	}
 	if status, body := doRequest(t, c.http2Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		""); status != 200 ||
 		!strings.Contains(body, "GET /x") {
-		t.Errorf("HTTP/2 response = HTTP/2: %d %q, want 200 with the echoed request", status, body)
+		t.Errorf("HTTP/2 response = %d %q, want 200 with the echoed request", status, body)
 	}
 	for range 4 {
 		conn, err := c.openTunnel(protocolSniffingServiceAddr)
@@ -366,7 +366,7 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 		_, err = io.WriteString(conn, "ping")
 		testutil.NoError(t, err)
 		if b, _ := io.ReadAll(conn); string(b) != "pong" {
-			t.Errorf(`TCP reply = TCP: %q, want "pong"`, b)
+			t.Errorf(`TCP reply = %q, want "pong"`, b)
 		}
 	}
 }
@@ -392,7 +392,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	}}}
 	post := func() int { s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
 	if s := post(); s != 403 {
-		t.Fatalf("POST status before the policy change = before: %d, want 403", s)
+		t.Fatalf("POST status before the policy change = %d, want 403", s)
 	}
 	before := m.server.CompiledConfig().Version
 	m.editMainListener(removeRBACFilters)
@@ -403,11 +403,10 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 		return nil
 	})
 	if s := post(); s != 200 {
-		t.Errorf("POST status after the policy change = after: %d, want 200", s)
+		t.Errorf("POST status after the policy change = %d, want 200", s)
 	}
 	if dials.Load() != 1 {
-		t.Errorf("the client opened %d tunnels: the point is one that was kept tunnels, want one that stays open",
-			dials.Load())
+		t.Errorf("the client opened %d tunnels, want one that stays open", dials.Load())
 	}
 }
 
@@ -493,7 +492,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	case err := <-ended:
 		var reset *message.ResetError
 		if !errors.As(err, &reset) {
-			t.Errorf("the session ended with the session ended with %v, want a reset", err)
+			t.Errorf("the session ended with %v, want a reset", err)
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Error("the session is still open after the policy change, want it reset")

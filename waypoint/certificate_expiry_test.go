@@ -38,8 +38,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	})
 	// Readiness ends a tenth of the lifetime before the certificate expires.
 	if ready.After(end.Add(-time.Second / 2)) {
-		t.Errorf("the pod was ready until the pod was ready %s before clients began to refuse it before the "+
-			"certificate expired, want at least 500ms", end.Sub(ready))
+		t.Errorf("the pod was ready until %s before the certificate expired, want at least 500ms", end.Sub(ready))
 	}
 	m.server.Problems().LogChanges()
 	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {

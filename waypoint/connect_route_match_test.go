@@ -48,6 +48,6 @@ func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	_, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	if status := (*hbone.StatusError)(nil); !errors.As(err, &status) || status.Status != 403 {
-		t.Errorf("CONNECT error = got %v, want 403, want status 403", err)
+		t.Errorf("CONNECT error = %v, want status 403", err)
 	}
 }

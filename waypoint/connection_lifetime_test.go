@@ -132,7 +132,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			close(release)
 			body, err := io.ReadAll(long.Body)
 			if err := errors.Join(err, long.Body.Close()); err != nil || string(body) != "done" {
-				t.Errorf(`body of the long request = the long request: %q %v, want "done"`, body, err)
+				t.Errorf(`body of the long request = %q, %v, want "done"`, body, err)
 			}
 			a, b := served[0].Load(), served[1].Load()
 			t.Logf("%d connections; the replicas have served %d and %d requests", n.connectionCount(), a, b)

@@ -120,11 +120,11 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`none - denied: ` + reason,
 	}
 	if got := waitForFileLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
-		t.Errorf("access log:\ngot\n%s\nwant:\n%v", strings.Join(got, "\n"), strings.Join(want, " "))
+		t.Errorf("access log:\n%s\nwant:\n%v", strings.Join(got, "\n"), strings.Join(want, " "))
 	}
 	if got := waitForFileLines(t, stock, 2)[1]; !strings.Contains(got,
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
-		t.Errorf("line in Istio's format = the line in Istio's format is %s, want the stock 403 without a reason", got)
+		t.Errorf("line in Istio's format = %s, want the stock 403 without a reason", got)
 	}
 	// The second request reuses the tunnel and is never forwarded.
 	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} {
@@ -158,7 +158,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="enforced"} 2`,
 	} {
 		if !strings.Contains(b.String(), want+"\n") {
-			t.Errorf("the metrics do not contain no %s", want)
+			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
 		!strings.HasSuffix(got[1],
 			` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
-		t.Errorf("access log:\ngot\n%s\nwant no reason on the first line and the closest rule on the second",
+		t.Errorf("access log:\n%s\nwant no reason on the first line and the closest rule on the second",
 			strings.Join(got, "\n"))
 	}
 }

@@ -52,7 +52,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	select {
 	case <-arrived:
 	case a := <-slow:
-		t.Fatalf("the slow request ended before it reached the backend: the slow request has not arrived: %+v", a)
+		t.Fatalf("the slow request ended before it reached the backend: %+v", a)
 	}
 
 	began := time.Now()
@@ -64,29 +64,29 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		return nil
 	})
 	if d := time.Since(began); d > time.Second {
-		t.Errorf("GOAWAY arrived after GOAWAY came after %v, want at most 1s", d)
+		t.Errorf("GOAWAY arrived after %v, want at most 1s", d)
 	}
 	if m.server.Ready() == nil {
 		t.Error("Ready() during the drain = nil, want an error")
 	}
 	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
-		t.Errorf("Open() during the drain = a new tunnel: %v, want ErrGoAway", err)
+		t.Errorf("Open() during the drain = %v, want ErrGoAway", err)
 	}
 	// Clients that have not yet seen the endpoint's removal are still served on
 	// a new connection.
 	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello",
 		""); s != 200 || b != "done" {
-		t.Errorf(`response to a late client = a late client: %d %q, want 200 "done"`, s, b)
+		t.Errorf(`response to a late client = %d %q, want 200 "done"`, s, b)
 	}
 	close(release)
 	if a := <-slow; a.err != nil || a.status != 200 || a.body != "done" {
-		t.Errorf(`result of the request in flight = the request in flight: %+v, want 200 "done"`, a)
+		t.Errorf(`result of the request in flight = %+v, want 200 "done"`, a)
 	}
 	select {
 	case err := <-m.waypointExitErr:
 		if err != nil {
-			t.Errorf("Run() failed: Run: %v", err)
+			t.Errorf("Run() failed: %v", err)
 		}
 		m.waypointExitErr <- nil
 	case <-time.After(grace + 5*time.Second):
@@ -115,7 +115,7 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello", ""); s != 200 {
-		t.Errorf("GET status right after readiness = as soon as it is ready: %d, want 200", s)
+		t.Errorf("GET status right after readiness = %d, want 200", s)
 	}
 }
 
@@ -130,11 +130,11 @@ func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	m.ads.stop()
 	for range 20 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-			t.Fatalf("GET status during the istiod outage = while istiod is away: %d, want 200", s)
+			t.Fatalf("GET status during the istiod outage = %d, want 200", s)
 		}
 	}
 	if err := m.server.Ready(); err != nil {
-		t.Errorf("Ready() during the istiod outage = not ready while istiod is away: %v, want nil", err)
+		t.Errorf("Ready() during the istiod outage = %v, want nil", err)
 	}
 	m.editMainListener(removeRBACFilters)
 	m.ads.restart()

@@ -57,7 +57,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			testutil.NoError(t, serves())
 			m.server.Problems().LogChanges()
 			if !strings.Contains(log.String(), "istiod removed "+what) {
-				t.Errorf("the log does not contain \"istiod removed %v\":\nthe log does not tell:\n%s", what, log)
+				t.Errorf("the log does not contain \"istiod removed %v\":\n%s", what, log)
 			}
 
 			for name, r := range was {

@@ -53,7 +53,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
 				!strings.HasPrefix(got[2],
 					"503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
-				t.Errorf("access log:\ngot\n%s\nwant a 200, a 403, and a 503 with the reason %q and its hint",
+				t.Errorf("access log:\n%s\nwant a 200, a 403, and a 503 with the reason %q and its hint",
 					strings.Join(got, "\n"), reason)
 			}
 			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + reason + `" look_at="`
@@ -69,8 +69,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			}
 			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 ||
 				strings.Contains(log.String(), "token=x") {
-				t.Errorf("log:\nthe log has\n%s\nwant at most one failure line (none if quiet), without the query",
-					log.String())
+				t.Errorf("log:\n%s\nwant at most one failure line (none if quiet), without the query", log.String())
 			}
 			var b bytes.Buffer
 			testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
@@ -78,7 +77,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 				`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`,
 			} {
 				if !strings.Contains(b.String(), want+"\n") {
-					t.Errorf("the metrics do not contain no %s", want)
+					t.Errorf("the metrics do not contain %s", want)
 				}
 			}
 			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason ||

@@ -118,13 +118,11 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	testutil.NoError(t, err)
 	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") ||
 		!strings.Contains(got, "\r\nserver: ") {
-		t.Errorf("response headers:\nthe client gets\n%s\nwant the endpoint's spelling, and added headers in lower "+
-			"case", got)
+		t.Errorf("response headers:\n%s\nwant the endpoint's spelling, and added headers in lower case", got)
 	}
 	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") ||
 		!strings.Contains(got, "\r\nx-request-id: ") {
-		t.Errorf("request headers:\nthe endpoint gets\n%s\nwant the client's spelling, and added headers in lower case",
-			got)
+		t.Errorf("request headers:\n%s\nwant the client's spelling, and added headers in lower case", got)
 	}
 }
 
@@ -137,7 +135,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
-		t.Errorf("status with 75 KiB of response headers = a head of 75 KiB: %d, want 200", status)
+		t.Errorf("status with 75 KiB of response headers = %d, want 200", status)
 	}
 	for _, limit := range []struct {
 		fields uint32
@@ -181,7 +179,7 @@ func TestSlowRequestGets408(t *testing.T) {
 				t.Fatalf("response = %s (error: %v), want 408 with connection: close", head, err)
 			}
 			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
-				t.Errorf(`body = the answer goes on with %q, %v, want the prefix "request "`, body, err)
+				t.Errorf(`body = %q, %v, want the prefix "request "`, body, err)
 			}
 		})
 	}
@@ -233,8 +231,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	select {
 	case <-closed:
 	case err := <-ended:
-		t.Errorf("the client's connection ended with the client's connection ends first: %v, want the upstream one "+
-			"to close first", err)
+		t.Errorf("the client's connection ended with %v, want the upstream one to close first", err)
 	case <-time.After(20 * time.Second):
 		t.Error("the idle upstream connection is still open after 20s, want it closed")
 	}
@@ -297,7 +294,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	select {
 	case got := <-copies:
 		if got != "helloworld:5000-shadow one two three <nil>" {
-			t.Errorf("mirrored request = the copy is %q, want the whole body at helloworld:5000-shadow", got)
+			t.Errorf("mirrored request = %q, want the whole body at helloworld:5000-shadow", got)
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Fatal("timed out waiting for the mirrored request")
@@ -306,6 +303,6 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		t.Errorf("status of an upload with a stalled mirror = an upload whose copy is stuck: %s, want 200", resp.Status)
+		t.Errorf("status of an upload with a stalled mirror = %s, want 200", resp.Status)
 	}
 }

@@ -320,7 +320,7 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
 			// ReadAll returns only if the waypoint closes the tunnel.
 			if response, _ := io.ReadAll(tunnel); (len(response) > 0) != (drainTime == time.Hour) {
-				t.Errorf("response = got the response %q, want one only while the tunnel drains", response)
+				t.Errorf("response = %q, want one only while the tunnel drains", response)
 			}
 		})
 	}

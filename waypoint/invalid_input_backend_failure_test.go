@@ -94,7 +94,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		if line, err := bufio.NewReader(conn).ReadString('\n'); line != "220 who are you?\n" {
-			t.Errorf("greeting of the TCP service = the TCP service: %q %v, want 220", line, err)
+			t.Errorf("greeting of the TCP service = %q, %v, want 220", line, err)
 		}
 	}
 	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
@@ -117,8 +117,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 			}, h.HttpFilters...)
 		}))
 		if s, body := get(t, m); s != 500 || !strings.Contains(body, "does not support the configuration") {
-			t.Errorf("response with an unknown filter = a chain with a filter that is not there must refuse: %d %q, "+
-				"want 500 for unsupported configuration", s, body)
+			t.Errorf("response with an unknown filter = %d %q, want 500 for unsupported configuration", s, body)
 		}
 		found := false
 		for _, r := range m.server.UnsupportedConfigReport().FailClosedResources {
@@ -126,7 +125,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 				strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
-			t.Errorf("fail-closed resources = the census does not name it: %v, want the invalid one listed",
+			t.Errorf("fail-closed resources = %v, want the invalid one listed",
 				m.server.UnsupportedConfigReport().FailClosedResources)
 		}
 		healthy(t, m)
@@ -216,7 +215,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 		_ = conn.Close()
 	}
 	if n := reached.Load(); n != 0 {
-		t.Errorf("%d of them reached the backend malformed requests reached the backend, want 0", n)
+		t.Errorf("%d malformed requests reached the backend, want 0", n)
 	}
 }
 
@@ -264,7 +263,7 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	conn := m.startChunkedUpload(t)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
-		t.Errorf("the client received it gets %q, want no response", b)
+		t.Errorf("the client received %q, want no response", b)
 	}
 }
 
@@ -280,8 +279,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 		!strings.HasPrefix(body,
 			"upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 				"remote connection failure") {
-		t.Errorf("response without endpoints listening = nobody there: %d %q, want 503 for a connection failure",
-			s, body)
+		t.Errorf("response without endpoints listening = %d %q, want 503 for a connection failure", s, body)
 	}
 
 	var broken atomic.Int64
@@ -294,11 +292,10 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	})
 	if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 ||
 		!strings.Contains(body, "connection termination") {
-		t.Errorf("response after the backend closed = breaks off: %d %q, want 503 for connection termination", s, body)
+		t.Errorf("response after the backend closed = %d %q, want 503 for connection termination", s, body)
 	}
 	if n := broken.Load(); n != 1 {
-		t.Errorf("a possibly processed request was sent a request that may have been acted on was sent %d times "+
-			"times, want 1", n)
+		t.Errorf("a possibly processed request was sent %d times, want 1", n)
 	}
 
 	// If one of two endpoints is down, clients see no errors.
@@ -312,7 +309,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	})
 	for range 20 {
 		if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 200 {
-			t.Fatalf("response with one dead endpoint = with a dead endpoint beside it: %d %q, want 200", s, body)
+			t.Fatalf("response with one dead endpoint = %d %q, want 200", s, body)
 		}
 	}
 }
@@ -335,7 +332,7 @@ func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if b, err := io.ReadAll(resp.Body); err == nil {
-		t.Errorf("ReadAll() of a truncated body = %q passed for a whole answer, nil, want an error", b)
+		t.Errorf("ReadAll() of a truncated body = %q, nil, want an error", b)
 	}
 }
 

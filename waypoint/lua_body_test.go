@@ -52,7 +52,6 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m.server.RecheckActiveStreams()
 	close(pushed)
 	if status := <-allowed; status != http.StatusOK {
-		t.Errorf("status after a harmless push = a push that has nothing against it ends a request with %d, want 200",
-			status)
+		t.Errorf("status after a harmless push = %d, want 200", status)
 	}
 }

@@ -45,8 +45,7 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden {
-		t.Errorf("status = %d: the route of /ws allowed an upgrade of /hello, want 403, because the route of /ws "+
-			"must not allow an upgrade of /hello", resp.StatusCode)
+		t.Errorf("status = %d, want 403, because the route of /ws must not allow an upgrade of /hello", resp.StatusCode)
 	}
 }
 
@@ -107,7 +106,7 @@ func expectErrorStatusOrReset(t *testing.T, s *h2.Stream) {
 	}
 	testutil.NoError(t, err)
 	if h.Status < 400 {
-		t.Errorf("status = status %d, want 400 or higher", h.Status)
+		t.Errorf("status = %d, want 400 or higher", h.Status)
 	}
 }
 
@@ -129,8 +128,7 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden || resp.Header.Get("Server") != "istio-envoy" {
-		t.Errorf("status and server = %d, %q: not the HTTP chain, want 403 from the HTTP chain",
-			resp.StatusCode, resp.Header.Get("Server"))
+		t.Errorf("status and server = %d, %q, want 403 from the HTTP chain", resp.StatusCode, resp.Header.Get("Server"))
 	}
 }
 

@@ -86,8 +86,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			// WebSocket data after a 101 response is not a body, so it is not
 			// counted.
 			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) {
-				t.Errorf("the middleware saw %d bytes have passed the middleware since the push bytes since the "+
-					"push, want 8", passed)
+				t.Errorf("the middleware saw %d bytes since the push, want 8", passed)
 			}
 			testutil.Eventually(t, "the calls of requests that have ended to return", func() error {
 				if n := inside.Load(); n != int64(len(allowed)) {

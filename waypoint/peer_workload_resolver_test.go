@@ -76,7 +76,7 @@ func TestPeerForEndpoint(t *testing.T) {
 			t.Errorf("%s: findWorkloadForEndpoint() = %+v, want %+v", name, got, c.want)
 		}
 		if again := p.findWorkloadForEndpoint(&c.ep, c.info); again != got {
-			t.Errorf("%s: another pointer: the second lookup returned another pointer, want the cached peer", name)
+			t.Errorf("%s: the second lookup returned another pointer, want the cached peer", name)
 		}
 	}
 }

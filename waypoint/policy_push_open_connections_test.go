@@ -208,8 +208,7 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 				t.Errorf("%s ended with %v, want a reset", kind, err)
 			}
 		case <-time.After(10 * time.Second):
-			t.Errorf("%s goes on under a policy that denies it is still open 10s after a policy denied it, want a "+
-				"reset", kind)
+			t.Errorf("%s is still open 10s after a policy denied it, want a reset", kind)
 		}
 	}
 	for _, o := range allowed {
@@ -256,7 +255,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			// The read below reveals an error.
 			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n")
 			if response, _ := io.ReadAll(silent); len(response) > 0 {
-				t.Errorf("response on the denied tunnel = a silent tunnel is served: %q, want none", response)
+				t.Errorf("response on the denied tunnel = %q, want none", response)
 			}
 			for version, h := range clients {
 				began := time.Now()
@@ -269,7 +268,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 				}
 			}
 			if n := served.Load() - before; n > 0 {
-				t.Errorf("%d requests were served requests were served after the denial, want 0", n)
+				t.Errorf("%d requests were served after the denial, want 0", n)
 			}
 		})
 	}

@@ -53,7 +53,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if all := m.server.Problems().ListActiveProblems(); len(all) > 0 {
-		t.Errorf("ListActiveProblems() = all is well, and there is %+v, want none", all)
+		t.Errorf("ListActiveProblems() = %+v, want none", all)
 	}
 
 	dial := func(cfg *tls.Config) {

@@ -60,20 +60,20 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 		for end < 0 || have < end+simpleResponseBodySize {
 			k, err := c.Read(buf[have:])
 			if err != nil {
-				t.Errorf("Read() failed after after %q: %v", buf[:have], err)
+				t.Errorf("Read() failed after %q: %v", buf[:have], err)
 				return
 			}
 			have += k
 			if i := bytes.Index(buf[:have], []byte("\r\n\r\n")); end < 0 && i >= 0 {
 				end = i + 4
 				if !bytes.HasPrefix(buf, []byte("HTTP/1.1 200 ")) {
-					t.Errorf("response = answer: %q, want 200", buf[:have])
+					t.Errorf("response = %q, want 200", buf[:have])
 					return
 				}
 			}
 		}
 		if have != end+simpleResponseBodySize {
-			t.Errorf("the response has %d bytes too many extra bytes, want 0", have-end-simpleResponseBodySize)
+			t.Errorf("the response has %d extra bytes, want 0", have-end-simpleResponseBodySize)
 			return
 		}
 	}

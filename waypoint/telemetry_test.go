@@ -189,7 +189,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			for _, a := range s["annotations"].([]any) {
 				name, took, _ := strings.Cut(fmt.Sprint(a.(map[string]any)["value"]), " ")
 				if d, err := time.ParseDuration(took); err != nil || d < 0 || d > 10*time.Second {
-					t.Errorf("annotation = annotation %v, want a duration of at most 10s", a)
+					t.Errorf("annotation = %v, want a duration of at most 10s", a)
 				}
 				hops = append(hops, name)
 			}

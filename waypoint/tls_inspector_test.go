@@ -128,7 +128,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	}
 	conn, r, line := dialAndReadServerGreeting(t, c, tcpServiceAddr)
 	if line != "220 who are you?\n" {
-		t.Fatalf("greeting without a policy = without a policy: %q, want 220", line)
+		t.Fatalf("greeting without a policy = %q, want 220", line)
 	}
 	if err := sendHello(conn, r, "Open.example"); err != nil {
 		t.Fatal(err)
@@ -178,7 +178,7 @@ func TestListenerFiltersTimeout(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
 	if _, _, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr); line != "" {
-		t.Errorf("greeting after the timeout = the server was heard: %q, want none", line)
+		t.Errorf("greeting after the timeout = %q, want none", line)
 	}
 	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
 		listenerEditDenyingSNI(t, "late.example"))

@@ -110,7 +110,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		t.Errorf("the metrics lack %v", series)
 	}
 	if line := m.findMetricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 1") {
-		t.Errorf("metric = the metric says %q, want the value 1", line)
+		t.Errorf("metric = %q, want the value 1", line)
 	}
 
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -131,7 +131,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		return nil
 	})
 	if line := m.findMetricLine(series); line != "" {
-		t.Errorf("metric = the metric still has %s, want no series", line)
+		t.Errorf("metric = %s, want no series", line)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
 	if s := get(); s != 200 || len(m.server.UnsupportedConfigReport().FailClosedResources) > 0 {
-		t.Fatalf("while the chain is warming: status %d, refusals %v, want 200 and none",
+		t.Fatalf("while the chain is warming: status = %d, fail-closed resources = %v, want 200 and none",
 			s, m.server.UnsupportedConfigReport().FailClosedResources)
 	}
 	warm := func() error {
@@ -181,11 +181,11 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 	})
 	testutil.Eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {
-		t.Errorf("GET status after the extension config arrived = %d after it has come, want 200", s)
+		t.Errorf("GET status after the extension config arrived = %d, want 200", s)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("does not come")) })
 	testutil.Eventually(t, "the timeout", warm)
 	if s := get(); s != 500 {
-		t.Errorf("status while a filter that can deny is missing = %d without a filter that could deny, want 500", s)
+		t.Errorf("status while a filter that can deny is missing = %d, want 500", s)
 	}
 }

@@ -180,17 +180,17 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 	h := c.http1Client(httpServiceAddr)
 	for range 200 {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
-			t.Errorf("GET status over TLS = over TLS: %d, want 200", s)
+			t.Errorf("GET status over TLS = %d, want 200", s)
 		}
 	}
 	if failed := stop(); failed > 0 {
-		t.Errorf("%d requests failed requests failed, want 0", failed)
+		t.Errorf("%d requests failed, want 0", failed)
 	}
 	if n := plain.Load(); n > 0 {
-		t.Errorf("%d requests in plain text requests were sent in plaintext, want 0", n)
+		t.Errorf("%d requests were sent in plaintext, want 0", n)
 	}
 	if _, err := ws.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
-		t.Errorf("the plaintext WebSocket ended with a WebSocket in plain text ended with %v, want a reset", err)
+		t.Errorf("the plaintext WebSocket ended with %v, want a reset", err)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	}
 	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(tcpCluster, nil) })
 	if _, err := r.ReadByte(); err == nil || err == io.EOF {
-		t.Errorf("the plaintext session ended with it ended with %v, want a reset", err)
+		t.Errorf("the plaintext session ended with %v, want a reset", err)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	}
 	stop()
 	if n := fooled.Load(); n > 0 {
-		t.Errorf("%d requests went to an impostor requests reached a server with the wrong SAN, want 0", n)
+		t.Errorf("%d requests reached a server with the wrong SAN, want 0", n)
 	}
 }
 

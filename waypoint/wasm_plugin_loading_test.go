@@ -69,7 +69,7 @@ func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
 	began := time.Now()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if took := time.Since(began); took > 25*time.Second {
-		t.Errorf("ready after ready after %s, want at most 25s", took)
+		t.Errorf("ready after %s, want at most 25s", took)
 	}
 	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://"+httpServiceAddr+"/hello/world", ""); status != http.StatusInternalServerError {
@@ -105,17 +105,17 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
-			t.Fatalf("status = status %d, want 200", resp.StatusCode)
+			t.Fatalf("status = %d, want 200", resp.StatusCode)
 		}
 		return resp.Header.Get("X-Greeting")
 	}
 	if got := fetchGreeting(); got != "one" {
-		t.Fatalf(`greeting = greeting %q, want "one"`, got)
+		t.Fatalf(`greeting = %q, want "one"`, got)
 	}
 	m.pushWasmPluginConfig(modules.URL+"/next", "two")
 	for range 20 {
 		if got := fetchGreeting(); got != "one" {
-			t.Fatalf(`greeting before the new module loaded = greeting %q before its module is there, want "one"`, got)
+			t.Fatalf(`greeting before the new module loaded = %q, want "one"`, got)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -155,7 +155,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
-			t.Fatalf("status = status %d, want 200", resp.StatusCode)
+			t.Fatalf("status = %d, want 200", resp.StatusCode)
 		}
 		if resp.Header.Get("X-Greeting") == "one" {
 			return

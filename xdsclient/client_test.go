@@ -47,10 +47,10 @@ func TestBackoffDelayRange(t *testing.T) {
 		}
 	}
 	if got := b.delay(1<<30, 0); got != b.Max/2 {
-		t.Errorf("delay() after many attempts = after very many attempts: %v, want %v", got, b.Max/2)
+		t.Errorf("delay() after many attempts = %v, want %v", got, b.Max/2)
 	}
 	if got := (Backoff{Initial: time.Minute}).withDefaults().Max; got != time.Minute {
-		t.Errorf("Max below Initial = Max below Initial: %v, want it raised to 1m", got)
+		t.Errorf("Max below Initial = %v, want it raised to 1m", got)
 	}
 }
 
@@ -138,19 +138,19 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 
 	m.connect()
 	if got := m.takePendingXDSRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
-		t.Fatalf("the request has %d names are told initial versions, want none", len(got.GetInitialResourceVersions()))
+		t.Fatalf("the request has %d initial versions, want none", len(got.GetInitialResourceVersions()))
 	}
 	u := m.receiveResponse(clusterResponse(n - 2))
 	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {
-		t.Fatalf("update = update %v, want two removals and no changes", u)
+		t.Fatalf("update = %v, want two removals and no changes", u)
 	}
 	m.finishResponse(nil, time.Now())
 	if got := len(m.snapshotForTypeURL(TypeCluster).Entries); got != n-2 {
-		t.Errorf("the cache has %d are held entries, want %v", got, n-2)
+		t.Errorf("the cache has %d entries, want %v", got, n-2)
 	}
 	// Only the first response is treated as complete.
 	if u := m.receiveResponse(clusterResponse(1)); u != nil {
-		t.Errorf("the second response removed the second response removed %d resources, want no update", len(u.Removed))
+		t.Errorf("the second response removed %d resources, want no update", len(u.Removed))
 	}
 	m.finishResponse(nil, time.Now())
 }

@@ -143,11 +143,11 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		return cp.sawRequest("send CDS ACK") && cp.sawRequest("send EDS ACK") && cp.sawRequest("send LDS ACK")
 	})
 	if !cp.sawRequest("send CDS node=" + cp.nodeID) {
-		t.Errorf("requests = no node: %q, want a CDS request with the node", cp.requests)
+		t.Errorf("requests = %q, want a CDS request with the node", cp.requests)
 	}
 	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 ||
 		s.BytesSent == 0 {
-		t.Errorf("Status() = status %+v, want connected on one stream, with traffic and no failures", s)
+		t.Errorf("Status() = %+v, want connected on one stream, with traffic and no failures", s)
 	}
 
 	// The handler receives the change to one cluster and the removal of
@@ -165,7 +165,7 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	}
 	m, err := r.Message()
 	if err != nil || m.(*clusterv3.Cluster).GetAltStatName() != "changed" {
-		t.Errorf("cached cluster = cache holds %v, %v, want the changed version", m, err)
+		t.Errorf("cached cluster = %v, %v, want the changed version", m, err)
 	}
 	if _, ok := c.Get(TypeEndpoint, "b"); ok {
 		t.Error("the endpoints of b are still in the cache")
@@ -179,15 +179,15 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		return cp.sawRequest("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
 	})
 	if got := h.acceptedNames(TypeListener); got != "l1 l3" {
-		t.Errorf(`accepted listeners = listeners in force: %q, want "l1 l3"`, got)
+		t.Errorf(`accepted listeners = %q, want "l1 l3"`, got)
 	}
 	s := c.Snapshot(TypeListener)
 	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil ||
 		s.Entries[1].Failure != nil {
-		t.Errorf("Snapshot() = snapshot %+v, want two entries, the first rejected with its last accepted version", s)
+		t.Errorf("Snapshot() = %+v, want two entries, the first rejected with its last accepted version", s)
 	}
 	if got := c.Status().Streams; got != 1 {
-		t.Errorf("Streams = %d streams, want 1", got)
+		t.Errorf("Streams = %d, want 1", got)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 		return c.Status().Failures >= 3 && !c.Status().Connected
 	})
 	if got := h.acceptedNames(TypeCluster); got != "a b" {
-		t.Errorf(`accepted clusters during the outage = in force while istiod is away: %q, want "a b"`, got)
+		t.Errorf(`accepted clusters during the outage = %q, want "a b"`, got)
 	}
 	before := h.updateLog()
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, newListener("l1"))
@@ -249,7 +249,7 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 			t.Errorf("a was applied %d times, want 2:\n%s", n, h.updateLog())
 		}
 		if n := lines.Count("failed to get configuration"); n != 0 {
-			t.Errorf("recycling was logged as a failure recycling was reported as a failure, %d times times, want 0", n)
+			t.Errorf("recycling was logged as a failure %d times, want 0", n)
 		}
 	})
 }
@@ -288,6 +288,6 @@ func TestTokenAndRootsAreReloaded(t *testing.T) {
 		return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected
 	})
 	if n := lines.Count("failed to get configuration"); n != 4 {
-		t.Errorf("logged four reasons were logged as %d failures, want 4 distinct reasons", n)
+		t.Errorf("logged %d failures, want 4 distinct reasons", n)
 	}
 }

@@ -18,7 +18,7 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.sanitizeResource = func(typeURL string, value []byte) []byte {
 		if typeURL != TypeCluster {
-			t.Errorf("redaction ran for asked about %s, want only clusters", typeURL)
+			t.Errorf("redaction ran for %s, want only clusters", typeURL)
 		}
 		text, _, _ := strings.Cut(string(value), "secret")
 		return []byte(text)
@@ -34,11 +34,11 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	}
 	u := send("plain secret 1")
 	if got := string(u.Changed[0].Value); got != "plain " {
-		t.Errorf("the handler received the handler gets %q, want the secret redacted", got)
+		t.Errorf("the handler received %q, want the secret redacted", got)
 	}
 	m.finishResponse(nil, time.Time{})
 	if r, _ := m.lastAcceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
-		t.Errorf("cached value = the cache has %q, want the secret redacted", r.Value)
+		t.Errorf("cached value = %q, want the secret redacted", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {
 		t.Errorf("update after only the secret changed = %+v, want none", u)
@@ -47,6 +47,6 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	m.finishResponse([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})
 	if failed := m.rejectedEntries(TypeCluster); len(failed) != 1 ||
 		string(failed[0].Failure.Resource.Value) != "bad " {
-		t.Errorf("rejected entries = what was rejected is kept as %+v, want one with the secret redacted", failed)
+		t.Errorf("rejected entries = %+v, want one with the secret redacted", failed)
 	}
 }

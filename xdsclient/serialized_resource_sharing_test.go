@@ -73,7 +73,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {
-			t.Errorf("version version %d is not what came differs from the received bytes", i)
+			t.Errorf("version %d differs from the received bytes", i)
 		}
 	}
 	// If less than half of the original allocation is still in use, the whole

@@ -94,7 +94,7 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 		}
 	}
 	if got := h.acceptedNames(TypeCluster); got != "good" {
-		t.Errorf(`accepted clusters = in force: %q, want "good"`, got)
+		t.Errorf(`accepted clusters = %q, want "good"`, got)
 	}
 	if s := c.Status(); s.Streams != 1 || !s.Connected {
 		t.Errorf("the stream did not survive: %+v", s)
@@ -131,7 +131,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	s := c.Status()
 	if s.Failures != uint64(len(streamErrors)) || s.Streams != uint64(len(streamErrors))+1 ||
 		s.ControlPlane != "istiod-1" {
-		t.Errorf("Status() = status %+v, want %v failures and then a stream to istiod-1", s, len(streamErrors))
+		t.Errorf("Status() = %+v, want %v failures and then a stream to istiod-1", s, len(streamErrors))
 	}
 	for reason, want := range map[string]int{
 		"PermissionDenied: no identities": 1, "Unauthenticated: token expired": 1,
@@ -183,7 +183,7 @@ func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 	c, _, _ := startClient(t, newTestPKI(), l.Addr().String(), nil)
 	testutil.WaitFor(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
 	if got := c.Status().LastError; !strings.HasPrefix(got, "Unavailable") {
-		t.Errorf("LastError = reason %q, want Unavailable", got)
+		t.Errorf("LastError = %q, want Unavailable", got)
 	}
 }
 
@@ -210,11 +210,10 @@ func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 	testutil.WaitFor(t, "all responses are read", func() bool { return c.Status().Responses == responses })
 	s := c.Status()
 	if s.Streams != 1 {
-		t.Errorf("Status() = status %+v, want one stream", s)
+		t.Errorf("Status() = %+v, want one stream", s)
 	}
 	if s.BytesSent > responses*100/2 {
-		t.Errorf("sent %d bytes were sent: the server's window is not full, so this test shows nothing bytes, want "+
-			"the server's full window to have blocked the client", s.BytesSent)
+		t.Errorf("sent %d bytes, want the server's full window to have blocked the client", s.BytesSent)
 	}
 }
 
@@ -247,7 +246,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 		t.Error("the cached resource differs from the sent bytes")
 	}
 	if got := c.Stats(TypeCluster).Bytes; got != uint64(len(want)) {
-		t.Errorf("Stats().Bytes = %d bytes counted, want %v", got, len(want))
+		t.Errorf("Stats().Bytes = %d, want %v", got, len(want))
 	}
 }
 
@@ -278,7 +277,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 				continue
 			}
 			if len(r.GetResourceNamesSubscribe())+len(r.GetResourceNamesUnsubscribe()) == 0 {
-				t.Errorf("request = a request without names: %v, want a subscription change", r)
+				t.Errorf("request = %v, want a subscription change", r)
 			}
 			for _, n := range r.GetResourceNamesSubscribe() {
 				known.Store(n, true)
@@ -335,7 +334,7 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 		cfg.Token = func() (string, error) { return "secret", nil }
 	})
 	if got := <-token; got != "" {
-		t.Errorf("authorization header = authorization %q, want none over plaintext", got)
+		t.Errorf("authorization header = %q, want none over plaintext", got)
 	}
 	if lines.Count("not sending the token") != 1 {
 		t.Error(`the log does not contain "not sending the token" exactly once`)
@@ -346,6 +345,6 @@ func TestSecondRunFails(t *testing.T) {
 	c, _, _ := startClient(t, newTestPKI(), testutil.ClosedAddress(t), nil)
 	testutil.WaitFor(t, "running", c.running.Load)
 	if err := c.Run(context.Background()); err == nil || !strings.Contains(err.Error(), "twice") {
-		t.Errorf("second Run() = error %v, want an error about running twice", err)
+		t.Errorf("second Run() = %v, want an error about running twice", err)
 	}
 }

@@ -204,7 +204,7 @@ func startClient(
 		select {
 		case err := <-done:
 			if !errors.Is(err, context.Canceled) {
-				t.Errorf("Run() = Run returned %v, want context.Canceled", err)
+				t.Errorf("Run() = %v, want context.Canceled", err)
 			}
 		case <-time.After(testutil.WaitLimit):
 			t.Error("Run did not return")

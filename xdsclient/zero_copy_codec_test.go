@@ -96,6 +96,6 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		}
 	}
 	if good < 50 {
-		t.Errorf("only %d decode inputs decoded, want at least 50", good)
+		t.Errorf("%d inputs decoded, want at least 50", good)
 	}
 }

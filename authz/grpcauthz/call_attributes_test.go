@@ -73,7 +73,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 			r, cartAddMethod, client)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
-		t.Errorf("peer principal = identity %q, want %q", id, webIdentity)
+		t.Errorf("peer principal = %q, want %q", id, webIdentity)
 	}
 	for i, want := range []string{"ops", "dev", ""} {
 		if got, ok := r.Headers.Header("x-team", i); got != want || ok != (want != "") {
@@ -81,7 +81,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		}
 	}
 	if got, ok := r.Headers.Header("x-bin", 0); !ok || got != base64.RawStdEncoding.EncodeToString([]byte("\x00\xff")) {
-		t.Errorf("x-bin header = x-bin: %q, want its bytes in unpadded base64", got)
+		t.Errorf("x-bin header = %q, want its bytes in unpadded base64", got)
 	}
 	if r.Metadata == nil {
 		t.Error("Metadata = nil, want the claims")
@@ -102,8 +102,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	}
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||
 		r.Destination.Port() != 8443 {
-		t.Errorf("Request() = the port that was connected to: %+v %v, want the local port 8443 as the destination",
-			r, err)
+		t.Errorf("Request() = %+v, %v, want the local port 8443 as the destination", r, err)
 	}
 }
 

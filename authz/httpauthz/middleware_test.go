@@ -133,7 +133,7 @@ func TestIdentityFromCertificate(t *testing.T) {
 			t.Errorf("%s for %v: %d, want %d; log %s", c.policy, c.uris, got, c.want, text)
 		}
 		if got == 403 && body != "RBAC: access denied\n" {
-			t.Errorf(`body of the 403 = the client is told %q, want "RBAC: access denied"`, body)
+			t.Errorf(`body of the 403 = %q, want "RBAC: access denied"`, body)
 		}
 	}
 }
@@ -330,8 +330,7 @@ func TestRequestProvidesAllPolicyAttributes(t *testing.T) {
 	}
 	request, err := o.Request(r)
 	if err != nil || loadPolicies(t, `DENY: {from: [{source: {remoteIpBlocks: [10.0.0.9]}}]}`).Decide(request).Allowed {
-		t.Errorf("Request() = a DENY of the proxy's address is passed: %+v %v, want a request that a DENY on the "+
-			"proxy's address matches", request, err)
+		t.Errorf("Request() = %+v, %v, want a request that a DENY on the proxy's address matches", request, err)
 	}
 	o.Claims = func(*http.Request) (map[string]any, error) { return nil, errors.New("expired") }
 	if _, err := o.Request(r); err == nil || err.Error() != "expired" {

@@ -37,7 +37,7 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 			"ambient": Ambient, "sidecar": HasSidecar, "none": NotInMesh, "unknown": ModeUnknown,
 		}[w.Mode]
 		if !ok {
-			t.Fatalf("unknown mode mode %q", w.Mode)
+			t.Fatalf("unknown mode %q", w.Mode)
 		}
 		w.Workload.Mode = mode
 		m.Workloads = append(m.Workloads, w.Workload)
@@ -108,7 +108,7 @@ func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
 		matches := func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }
 		if !slices.ContainsFunc(seen, matches) {
-			t.Errorf("no fixture covers the pitfall no fixture falls into trap %s: %s", kind.id, kind.text)
+			t.Errorf("no fixture covers the pitfall %s: %s", kind.id, kind.text)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func renderRules(t *testing.T, policies []Policy, tgt Target) string {
 		return "error: " + strings.ReplaceAll(err.Error(), "\n", "\nerror: ") + "\n"
 	}
 	if _, err := rules.Chain(); err != nil {
-		t.Errorf("Chain() failed for the compiled rules: package rbac refuses the result: %v", err)
+		t.Errorf("Chain() failed for the compiled rules: %v", err)
 	}
 	var out strings.Builder
 	if tgt.TCP {

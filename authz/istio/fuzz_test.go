@@ -49,8 +49,7 @@ func FuzzCompile(f *testing.F) {
 		target.TCP, target.Unvalidated = choice&4 != 0, choice&8 != 0
 		if rules, err := Compile([]Policy{p}, target); err == nil {
 			if _, err := rules.Chain(); err != nil && !target.Unvalidated {
-				t.Errorf("Chain() failed for a valid policy: package rbac refuses what the API server would take: %v",
-					err)
+				t.Errorf("Chain() failed for a valid policy: %v", err)
 			}
 			rules.HTTPFilters()
 		}

@@ -75,7 +75,7 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 			}
 		}
 		if !change.has(Newest) || !change.has(V132) {
-			t.Errorf("%s: not in the newest: the newest version lacks this behavior, want it included", name)
+			t.Errorf("%s: the newest version lacks this behavior, want it included", name)
 		}
 	}
 }

@@ -91,7 +91,7 @@ func TestReportsWhichProxyTypesEnforcePolicy(t *testing.T) {
 			t.Errorf("enforcement of %s:\n%swant %s", fields, got, want)
 		}
 		if e.Policy != (Object{"security.istio.io", "AuthorizationPolicy", "shop", "p"}) {
-			t.Errorf("analyzed policy = the answer is about %#v, want shop/p", e.Policy)
+			t.Errorf("analyzed policy = %#v, want shop/p", e.Policy)
 		}
 	}
 }

@@ -130,7 +130,7 @@ func TestNormalizedPathDoesNotAllocate(t *testing.T) {
 			t.Fatal("Normalize() returned an empty path, want it unchanged")
 		}
 	}); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

@@ -46,10 +46,10 @@ func TestFromHTTP(t *testing.T) {
 		Source: authz.Source{Namespace: "default", Name: "allow-get"},
 	}
 	if d != want || Result(d) != "allowed" {
-		t.Errorf("Decide(GET) = GET: %+v, want %+v", d, want)
+		t.Errorf("Decide(GET) = %+v, want %+v", d, want)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Method: "PUT"}); d.Allowed || Result(d) != "denied" {
-		t.Errorf("Decide(PUT) = PUT: %+v, want denied", d)
+		t.Errorf("Decide(PUT) = %+v, want denied", d)
 	}
 }
 
@@ -69,10 +69,10 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	}
 	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id",
 		"istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
-		t.Errorf("ShadowKeys = shadow keys %+v, want %+v", f.ShadowKeys, want)
+		t.Errorf("ShadowKeys = %+v, want %+v", f.ShadowKeys, want)
 	}
 	if want := (Keys{"r_enforced_effective_policy_id", "r_enforced_engine_result"}); f.EnforcedKeys != want {
-		t.Errorf("EnforcedKeys = enforced keys %+v, want %+v", f.EnforcedKeys, want)
+		t.Errorf("EnforcedKeys = %+v, want %+v", f.EnforcedKeys, want)
 	}
 	d := f.Shadow.Decide(&authz.Request{HTTP: true, Path: "/checked/x"})
 	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" ||
@@ -107,13 +107,12 @@ func TestFromHTTPPerRoute(t *testing.T) {
 		t.Errorf("FromHTTPPerRoute() = %+v, want DENY rules, prefix own_ and the filter's shadow keys", own)
 	}
 	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
-		t.Errorf("FromHTTPPerRoute() = the filter's prefix is not kept: %+v, want the filter's prefix and keys", off)
+		t.Errorf("FromHTTPPerRoute() = %+v, want the filter's prefix and keys", off)
 	}
 	newer := &httpv3.RBACPerRoute{}
 	newer.ProtoReflect().SetUnknown(unknownFieldBytes)
 	if err := errorOnlyIfFilterIsNil(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
-		t.Errorf("FromHTTPPerRoute() = an override with a field that is not known: %v, want an unknown field error",
-			err)
+		t.Errorf("FromHTTPPerRoute() = %v, want an unknown field error", err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
@@ -133,7 +132,7 @@ func TestFromNetwork(t *testing.T) {
 	}
 	d := f.Enforced.Decide(&authz.Request{})
 	if d.Allowed || d.Details != "rbac_access_denied_matched_policy[none]" {
-		t.Errorf("Decide() with empty rules = empty rules: %+v, want denied by policy none", d)
+		t.Errorf("Decide() with empty rules = %+v, want denied by policy none", d)
 	}
 	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond ||
 		f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
@@ -141,7 +140,7 @@ func TestFromNetwork(t *testing.T) {
 	}
 	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
 		!f.Enforced.Decide(&authz.Request{}).Allowed {
-		t.Errorf("FromNetwork() without rules: error = absent rules: %v, want a filter that allows", err)
+		t.Errorf("FromNetwork() without rules: error = %v, want a filter that allows", err)
 	}
 }
 
@@ -158,7 +157,7 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 		}
 	}
 	if _, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
-		t.Errorf("FromHTTP() with header rules failed: the HTTP filter takes header rules: %v", err)
+		t.Errorf("FromHTTP() with header rules failed: %v", err)
 	}
 }
 
@@ -222,7 +221,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 func TestAbsentRulesAllowRequests(t *testing.T) {
 	set, err := Compile(nil)
 	if set != nil || err != nil || !set.Decide(&authz.Request{}).Allowed {
-		t.Errorf("Compile(nil) = nil rules: %v, %v, want a nil set that allows", set, err)
+		t.Errorf("Compile(nil) = %v, %v, want a nil set that allows", set, err)
 	}
 	for name, f := range map[string]func() (*Filter, error){
 		"http":    func() (*Filter, error) { return FromHTTP(&httpv3.RBAC{}) },

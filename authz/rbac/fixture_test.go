@@ -55,7 +55,7 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 			out.WriteString(formatFilterSettings(f))
 		case strings.HasPrefix(b.heading, "request:"):
 			if f == nil {
-				t.Fatalf("section %s comes after an error follows a config that failed to compile", b.heading)
+				t.Fatalf("section %s follows a config that failed to compile", b.heading)
 			}
 			out.WriteString("=> " + indentLines(formatFilterOutcome(t, f, parseRequest(t, b.body)), "   ")[3:])
 		}

@@ -51,12 +51,12 @@ func TestMatcherDepthLimit(t *testing.T) {
 			strings.Repeat(`}}`, n)
 	}
 	if f, err := compileMatcherTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
-		t.Errorf("compiling a tree of depth 100: error = 100 deep: %v, want a filter that allows", err)
+		t.Errorf("compiling a tree of depth 100: error = %v, want a filter that allows", err)
 	}
 	if _, err := compileMatcherTreeFilter(t, nested(101)); err == nil ||
 		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
 			"than 100 levels deep") {
-		t.Errorf("compiling a tree of depth 101: error = 101 deep: %v, want one about the depth limit", err)
+		t.Errorf("compiling a tree of depth 101: error = %v, want one about the depth limit", err)
 	}
 }
 

@@ -110,8 +110,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			name := string(field.FullName())
 			fields++
 			if !translated[name] && !rejected[name] && ignoredRBACProtoFields[name] == "" {
-				t.Errorf("no fixture shows that %s: no fixture shows that it is translated, or refused by name is "+
-					"translated or rejected by name", name)
+				t.Errorf("no fixture shows that %s is translated or rejected by name", name)
 			}
 			of := field
 			if field.IsMap() {

@@ -72,7 +72,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 			}
 			extension.Value = slices.Concat(value, unknownFieldBytes[:1])
 			if _, err := compileRBACMessage(config); err == nil {
-				t.Errorf("compiling a truncated %s is cut short, and taken succeeded, want an error", extension.TypeUrl)
+				t.Errorf("compiling a truncated %s succeeded, want an error", extension.TypeUrl)
 			}
 			extension.Value = value
 		})

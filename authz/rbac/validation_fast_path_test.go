@@ -70,8 +70,7 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 		},
 	} {
 		if isValidProtoWithoutReflection(invalid) {
-			t.Errorf("%s: not valid, but isValidProtoWithoutReflection: isValidProtoWithoutReflection() = true, want "+
-				"false", name)
+			t.Errorf("%s: isValidProtoWithoutReflection() = true, want false", name)
 		}
 	}
 	n := 0
@@ -87,7 +86,7 @@ func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
 		m.SetUnknown(nil)
 	})
 	if n < 30 {
-		t.Errorf("visited only %d messages messages, want at least 30", n)
+		t.Errorf("visited %d messages, want at least 30", n)
 	}
 }
 

@@ -64,7 +64,7 @@ func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names [
 			t.Fatal(err)
 		}
 		if _, ok := files[h.Name]; ok {
-			t.Errorf("the archive has two entries for %s is there twice", h.Name)
+			t.Errorf("the archive has two entries for %s", h.Name)
 		}
 		if h.Typeflag == tar.TypeLink {
 			if _, ok := files[h.Linkname]; !ok {
@@ -81,7 +81,7 @@ func resolveBlob(t *testing.T, files map[string]tarFile, d ociDescriptor, mediaT
 	t.Helper()
 	f, ok := files[blobPath(d.Digest)]
 	if !ok {
-		t.Fatalf("blob there is no blob %s is missing from the image", d.Digest)
+		t.Fatalf("blob %s is missing from the image", d.Digest)
 	}
 	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+sha256Hex(f.data) {
 		t.Fatalf("the blob of %+v has %d bytes with digest %s, want them to match the descriptor",
@@ -134,26 +134,25 @@ func TestImageContents(t *testing.T) {
 
 			files, names := readTarArchive(t, raw)
 			if !slices.IsSorted(names) {
-				t.Errorf("archive entries = not sorted: %v, want them sorted", names)
+				t.Errorf("archive entries = %v, want them sorted", names)
 			}
 			if got := decodeJSON[map[string]string](t, files["oci-layout"].data); len(got) != 1 ||
 				got["imageLayoutVersion"] != "1.0.0" {
-				t.Errorf("oci-layout = oci-layout %s, want only imageLayoutVersion 1.0.0", got)
+				t.Errorf("oci-layout = %s, want only imageLayoutVersion 1.0.0", got)
 			}
 			ix := decodeJSON[ociIndex](t, files["index.json"].data)
 			if len(ix.Manifests) != 1 || ix.SchemaVersion != 2 || ix.MediaType != indexMediaType {
-				t.Fatalf("index = index %+v, want an OCI index of schema 2 with one manifest", ix)
+				t.Fatalf("index = %+v, want an OCI index of schema 2 with one manifest", ix)
 			}
 			at := ix.Manifests[0]
 			if *at.Platform != (platform{arch, "linux"}) ||
 				at.Annotations["org.opencontainers.image.ref.name"] != "1.2.3" ||
 				at.Annotations["io.containerd.image.name"] != "docker.io/gowaypoint/waypoint:1.2.3" {
-				t.Errorf("index entry = index entry %+v, want linux/%v tagged docker.io/gowaypoint/waypoint:1.2.3",
-					at, arch)
+				t.Errorf("index entry = %+v, want linux/%v tagged docker.io/gowaypoint/waypoint:1.2.3", at, arch)
 			}
 			m := decodeJSON[ociManifest](t, resolveBlob(t, files, at, manifestMediaType))
 			if len(m.Layers) != 1 {
-				t.Fatalf("the image has %d layers layers, want 1", len(m.Layers))
+				t.Fatalf("the image has %d layers, want 1", len(m.Layers))
 			}
 			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configMediaType))
 			packed := resolveBlob(t, files, m.Layers[0], layerMediaType)
@@ -161,8 +160,7 @@ func TestImageContents(t *testing.T) {
 			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) ||
 				!slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
 				!slices.Equal(docker[0].RepoTags, []string{"gowaypoint/waypoint:1.2.3"}) {
-				t.Errorf("manifest.json = manifest.json %+v, want the OCI config and layer, tagged "+
-					"gowaypoint/waypoint:1.2.3", docker)
+				t.Errorf("manifest.json = %+v, want the OCI config and layer, tagged gowaypoint/waypoint:1.2.3", docker)
 			}
 
 			content := readFile(t, binary)
@@ -196,21 +194,21 @@ func readFile(t *testing.T, file string) []byte {
 func checkImageConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 	t.Helper()
 	if c.OS != "linux" || c.Architecture != arch || !c.Created.Equal(time.Unix(1700000000, 0)) || len(c.History) != 1 {
-		t.Errorf("config = config %+v, want linux/%v, the fixed creation time and one history entry", c, arch)
+		t.Errorf("config = %+v, want linux/%v, the fixed creation time and one history entry", c, arch)
 	}
 	r := c.Config
 	if r.User != "1337:1337" || r.WorkingDir != "/" ||
 		!slices.Equal(r.Entrypoint, []string{"/usr/local/bin/pilot-agent"}) {
-		t.Errorf("config = config %+v, want user 1337:1337, directory / and the entrypoint pilot-agent", r)
+		t.Errorf("config = %+v, want user 1337:1337, directory / and the entrypoint pilot-agent", r)
 	}
 	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+sha256Hex(binary)) ||
 		!slices.ContainsFunc(r.Env, func(e string) bool {
 			return strings.HasPrefix(e, "PATH=/usr/local/bin:")
 		}) {
-		t.Errorf("env = env %v, want the binary's hash and /usr/local/bin first in PATH", r.Env)
+		t.Errorf("env = %v, want the binary's hash and /usr/local/bin first in PATH", r.Env)
 	}
 	if r.Labels["org.opencontainers.image.version"] != "1.2.3" {
-		t.Errorf("labels = labels %v, want version 1.2.3", r.Labels)
+		t.Errorf("labels = %v, want version 1.2.3", r.Labels)
 	}
 }
 
@@ -218,7 +216,7 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	t.Helper()
 	files, names := readTarArchive(t, layer)
 	if !slices.IsSorted(names) {
-		t.Errorf("archive entries = not sorted: %v, want them sorted", names)
+		t.Errorf("archive entries = %v, want them sorted", names)
 	}
 	for _, name := range names {
 		h := files[name].header
@@ -247,7 +245,7 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	} {
 		f, ok := files[name]
 		if !ok {
-			t.Errorf("there is no %s is missing from the layer", name)
+			t.Errorf("%s is missing from the layer", name)
 			continue
 		}
 		h := f.header
@@ -311,7 +309,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	if err := runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
 		"yesterday"); err == nil ||
 		!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
-		t.Errorf("runImageCommand() = error %v, want an error about SOURCE_DATE_EPOCH", err)
+		t.Errorf("runImageCommand() = %v, want an error about SOURCE_DATE_EPOCH", err)
 	}
 	if _, err := os.Stat(out); err == nil {
 		t.Error("the image was written despite invalid flags, want no file")
@@ -338,7 +336,7 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	}
 	if _, err := checkStaticBinary(binary, "linux/amd64"); err == nil ||
 		!strings.Contains(err.Error(), "CGO_ENABLED=0") {
-		t.Errorf("checkStaticBinary() = error %v, want an error that suggests CGO_ENABLED=0", err)
+		t.Errorf("checkStaticBinary() = %v, want an error that suggests CGO_ENABLED=0", err)
 	}
 }
 

@@ -25,6 +25,6 @@ func TestCompromisedRootsAreRemoved(t *testing.T) {
 	}
 	commented := append([]byte("# comments stay\n"), good...)
 	if kept, removed := removeCompromisedRoots(commented); !bytes.Equal(kept, commented) || removed != nil {
-		t.Errorf("removeCompromisedRoots() = a good bundle became %s, want the good bundle unchanged", kept)
+		t.Errorf("removeCompromisedRoots() = %s, want the good bundle unchanged", kept)
 	}
 }

@@ -23,7 +23,7 @@ func TestMultiArchIndex(t *testing.T) {
 	files, _ := readTarArchive(t, readFile(t, out))
 	top := decodeJSON[ociIndex](t, files["index.json"].data)
 	if len(top.Manifests) != 1 || top.Manifests[0].Annotations["io.containerd.image.name"] != "docker.io/a/b:1" {
-		t.Fatalf("index.json = index.json %+v, want one entry named docker.io/a/b:1", top)
+		t.Fatalf("index.json = %+v, want one entry named docker.io/a/b:1", top)
 	}
 	images := decodeJSON[ociIndex](t, resolveBlob(t, files, top.Manifests[0], indexMediaType))
 	docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
@@ -39,13 +39,13 @@ func TestMultiArchIndex(t *testing.T) {
 		c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configMediaType))
 		if c.Architecture != want.arch || !slices.Contains(c.Config.Env,
 			"ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+sha256Hex(readFile(t, want.binary))) {
-			t.Errorf("config = config %+v, want architecture %v and its binary's hash", c, want.arch)
+			t.Errorf("config = %+v, want architecture %v and its binary's hash", c, want.arch)
 		}
 	}
 	if err := runImageCommand([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
 		""); err == nil || !strings.Contains(err.Error(), "two binaries were given for "+
 		"linux/amd64") {
-		t.Errorf("runImageCommand() = error %v, want an error about two binaries for linux/amd64", err)
+		t.Errorf("runImageCommand() = %v, want an error about two binaries for linux/amd64", err)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestChartArtifact(t *testing.T) {
 	}
 	if got := string(resolveBlob(t, files, m.Config, chartConfigMediaType)); !strings.Contains(got,
 		`"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
-		t.Errorf("chart config = config %s, want version and appVersion 9.8.7", got)
+		t.Errorf("chart config = %s, want version and appVersion 9.8.7", got)
 	}
 	zip, err := gzip.NewReader(bytes.NewReader(readFile(t, packed)))
 	if err != nil {

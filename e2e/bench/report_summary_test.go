@@ -23,11 +23,11 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 	}}
 	r.Summarize()
 	if len(r.Summary) != 2 || r.Summary[0].ProxyName != "envoy" {
-		t.Fatalf("summary = summary %+v, want two rows with envoy first", r.Summary)
+		t.Fatalf("summary = %+v, want two rows with envoy first", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
 	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
-		t.Errorf("reference row = reference %+v, want no ratio, 100µs of CPU and 3 rounds", e)
+		t.Errorf("reference row = %+v, want no ratio, 100µs of CPU and 3 rounds", e)
 	}
 	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 100_000.0/10_500 ||
 		math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {

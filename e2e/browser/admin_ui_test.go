@@ -183,7 +183,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	waitForText(ctx, t, "#config-summary", "onfiguration")
 	waitForText(ctx, t, "#problems", `Denied: no ALLOW policy matched: closest rule is default/allow-get`)
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = scripts failed: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 
@@ -235,6 +235,6 @@ func TestServiceNamesAreEscaped(t *testing.T) {
 		t.Errorf("the page has %d images, %v, want no injected image", images, err)
 	}
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = scripts failed: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }

@@ -20,7 +20,7 @@ func waitUntil(ctx context.Context, t *testing.T, expression string) {
 	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t,
 		"Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for still false: %s to be true", expression)
+			t.Fatalf("timed out waiting for %s to be true", expression)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
 	waitUntil(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = script errors: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 	click(ctx, t, `th[data-column="name"] button`)
 	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("api-1059.")`)
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = script errors: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 

@@ -80,12 +80,12 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		waitForText(ctx, t, "#problems", "the Service has no ready pods")
 		waitForText(ctx, t, "#services", "team0-api-00")
 		if n := evaluateScript[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
-			t.Errorf("the page shows %d causes causes, want 2", n)
+			t.Errorf("the page shows %d causes, want 2", n)
 		}
 		if top := evaluateScript[float64](ctx, t,
 			`document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 &&
 			top > float64(c.height) {
-			t.Errorf("the Services table starts at y = services begin at %v, want it on the first screen", top)
+			t.Errorf("the Services table starts at y = %v, want it on the first screen", top)
 		}
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
 			t.Errorf("at a width of %d px the page overflows by %d px, want 0", c.width, over)
@@ -100,7 +100,7 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		saveScreenshot(ctx, t, fmt.Sprintf("open-%d-%s.png", c.width, c.scheme))
 	}
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = scripts failed: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 	}
 	if now := evaluateScript[string](ctx, t,
 		`getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
-		t.Errorf("selection and focus = selected, and in focus: %q, want %q for both", now, name)
+		t.Errorf("selection and focus = %q, want %q for both", now, name)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	}
 	saveScreenshot(ctx, t, "waypoint.png")
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = scripts failed: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 
@@ -227,6 +227,6 @@ func TestUIShowsIncludedReplicaCount(t *testing.T) {
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#facts", "! 2 of 3 replicas")
 	if errs := scriptErrors(); len(errs) > 0 {
-		t.Errorf("script errors = script errors: %q, want none", errs)
+		t.Errorf("script errors = %q, want none", errs)
 	}
 }

@@ -70,7 +70,7 @@ func TestQuickStart(t *testing.T) {
 		t.Errorf("tap --last 5 printed %q, %v; want one line for the POST", out, err)
 	}
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = script errors: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 }
 

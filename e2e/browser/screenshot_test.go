@@ -25,7 +25,7 @@ func TestScreenshot(t *testing.T) {
 	waitForText(ctx, t, "#latest", "503")
 	waitForText(ctx, t, "#problems", "payments.shop")
 	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = script errors: %q, want none", list)
+		t.Errorf("script errors = %q, want none", list)
 	}
 	if *screenshotFile == "" {
 		return

@@ -79,7 +79,7 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	}
 	b, err := bootstrap.Load(o)
 	if err != nil {
-		t.Fatalf("bootstrap.Load() for the rendered pod failed: our agent does not take the pod: %v", err)
+		t.Fatalf("bootstrap.Load() for the rendered pod failed: %v", err)
 	}
 	return b
 }
@@ -102,7 +102,7 @@ func findVolume(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 			return v
 		}
 	}
-	t.Fatalf("the pod has no volume there is no volume %s", name)
+	t.Fatalf("the pod has no volume %s", name)
 	return corev1.Volume{}
 }
 
@@ -122,15 +122,14 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 					t.Errorf("node %s, want %s", b.Node.GetId(), want)
 				}
 				if b.Node.GetCluster() != account+"."+d.Namespace {
-					t.Errorf("node cluster = cluster %s, want %v.%v", b.Node.GetCluster(), account, d.Namespace)
+					t.Errorf("node cluster = %s, want %v.%v", b.Node.GetCluster(), account, d.Namespace)
 				}
 				if c := b.Identity.CSR; c.Namespace != d.Namespace || c.ServiceAccount != account {
-					t.Errorf("CSR identity = identity %s/%s, want %v/%v",
-						c.Namespace, c.ServiceAccount, d.Namespace, account)
+					t.Errorf("CSR identity = %s/%s, want %v/%v", c.Namespace, c.ServiceAccount, d.Namespace, account)
 				}
 				for _, r := range b.UnsupportedSettings {
 					if r.ShouldLogAsWarning {
-						t.Errorf("unexpected bootstrap warning: our agent warns: %+v", r)
+						t.Errorf("unexpected bootstrap warning: %+v", r)
 					}
 				}
 				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" +
@@ -212,7 +211,7 @@ waypoints:
 		}
 	}
 	if g := objects.Gateways["shop/waypoint"]; g.Labels["istio.io/rev"] != "canary" {
-		t.Errorf(`Gateway revision = the Gateway is for revision %q, want "canary"`, g.Labels["istio.io/rev"])
+		t.Errorf(`Gateway revision = %q, want "canary"`, g.Labels["istio.io/rev"])
 	}
 }
 

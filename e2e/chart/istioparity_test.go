@@ -24,7 +24,7 @@ func istioSourceDir(t *testing.T) string {
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "istio.io/istio").Output()
 	var module struct{ Dir, Error string }
 	if err := errors.Join(err, json.Unmarshal(out, &module)); err != nil || module.Dir == "" {
-		t.Fatalf("locating the source of istio.io/istio failed: no source of istio.io/istio: %v %s", err, module.Error)
+		t.Fatalf("locating the source of istio.io/istio failed: %v %s", err, module.Error)
 	}
 	return module.Dir
 }
@@ -55,14 +55,12 @@ func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
 		{"appProtocol: all", "appProtocol: hbone"}, // Istio's test listener uses protocol ALL
 	} {
 		if !strings.Contains(text, r[0]) {
-			t.Fatalf("Istio's rendered template lacks Istio's rendered template no longer has %q: look at what "+
-				"changed; review the change in Istio", r[0])
+			t.Fatalf("Istio's rendered template lacks %q; review the change in Istio", r[0])
 		}
 		text = strings.ReplaceAll(text, r[0], r[1])
 	}
 	if strings.Contains(text, "<no value>") || strings.Contains(text, "<nil>") {
-		t.Fatalf("Istio's rendered template has missing values:\nIstio's rendered template takes values that are not "+
-			"filled in here:\n%s", text)
+		t.Fatalf("Istio's rendered template has missing values:\n%s", text)
 	}
 	var manifests []string
 	for _, m := range strings.Split(text, "\n---\n") {
@@ -92,7 +90,7 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	removeEnv := func(c *corev1.Container, name string) string {
 		i := slices.IndexFunc(c.Env, func(e corev1.EnvVar) bool { return e.Name == name })
 		if i < 0 {
-			t.Fatalf("the container has no variable no env %s", name)
+			t.Fatalf("the container has no variable %s", name)
 		}
 		value := c.Env[i].Value
 		c.Env = slices.Delete(c.Env, i, i+1)
@@ -104,8 +102,7 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	removeEnv(gotC, "PROXY_CONFIG")
 	if v := removeEnv(gotC,
 		"ISTIO_META_ENABLE_HBONE"); v != istioAmbientProxyMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
-		t.Errorf("ISTIO_META_ENABLE_HBONE = ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile, want "+
-			"the value in Istio's ambient profile", v)
+		t.Errorf("ISTIO_META_ENABLE_HBONE = %q, want the value in Istio's ambient profile", v)
 	}
 	// Istio's test sets no resources, so compare with the defaults in Istio's
 	// chart.

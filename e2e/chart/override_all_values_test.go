@@ -36,7 +36,7 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	_, objects := mustRender(t, string(values))
 	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 ||
 		len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
-		t.Errorf("rendered objects = got %+v, want one PrometheusRule and two of each other kind", objects)
+		t.Errorf("rendered objects = %+v, want one PrometheusRule and two of each other kind", objects)
 	}
 }
 

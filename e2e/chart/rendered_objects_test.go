@@ -208,8 +208,7 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	e := m.Spec.PodMetricsEndpoints
 	if len(e) != 1 || e[0].Path != pod.Annotations["prometheus.io/path"] || e[0].Interval != "15s" ||
 		m.Labels["release"] != "prometheus" || m.Labels["helm.sh/chart"] == "" {
-		t.Errorf("PodMonitor = the monitor %+v, want one endpoint with the pod's path and 15s, and the release and "+
-			"chart labels", m)
+		t.Errorf("PodMonitor = %+v, want one endpoint with the pod's path and 15s, and the release and chart labels", m)
 	}
 	if !slices.ContainsFunc(pod.Spec.Containers[0].Ports,
 		func(p corev1.ContainerPort) bool { return p.Name == e[0].Port }) {
@@ -232,14 +231,14 @@ waypoints:
 `)
 	a, b, c := o.Deployments["shop/a"], o.Deployments["other/b"], o.Deployments["other/c"]
 	if a == nil || b == nil || c == nil {
-		t.Fatalf("Deployments = got %v, want shop/a, other/b and other/c", o.Deployments)
+		t.Fatalf("Deployments = %v, want shop/a, other/b and other/c", o.Deployments)
 	}
 	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil ||
 		o.DisruptionBudgets["other/b"] != nil {
 		t.Errorf("want an HPA and a PDB for a and neither for b; got %v and %v", o.Autoscalers, o.DisruptionBudgets)
 	}
 	if *b.Spec.Replicas != 0 {
-		t.Errorf("b has b has %d replicas replicas, want 0", *b.Spec.Replicas)
+		t.Errorf("b has %d replicas, want 0", *b.Spec.Replicas)
 	}
 	argsOf := func(d *appsv1.Deployment) string { return strings.Join(d.Spec.Template.Spec.Containers[0].Args, "|") }
 	if !strings.Contains(argsOf(a), "--proxyComponentLogLevel|x|") || !strings.HasSuffix(argsOf(a), "|--log_as_json") {
@@ -269,13 +268,13 @@ waypoints:
 // contain the chart's JSON unchanged.
 func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.ConfigMaps) != 0 {
-		t.Errorf("ConfigMaps with default values = not asked for: %v, want none", o.ConfigMaps)
+		t.Errorf("ConfigMaps with default values = %v, want none", o.ConfigMaps)
 	}
 	_, o := mustRender(t,
 		`dashboards: {enabled: true, namespace: monitoring, labels: {team: mesh}, annotations: {grafana_folder: Istio}}`)
 	c := o.ConfigMaps["monitoring/demo-dashboard-waypoint"]
 	if c == nil {
-		t.Fatalf("ConfigMaps = got %v, want the dashboard's", o.ConfigMaps)
+		t.Fatalf("ConfigMaps = %v, want the dashboard's", o.ConfigMaps)
 	}
 	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" ||
 		c.Annotations["grafana_folder"] != "Istio" {
@@ -285,7 +284,7 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
 		!json.Valid([]byte(c.Data["waypoint.json"])) {
-		t.Errorf("the ConfigMap differs from dashboards/waypoint.json (error: the content is not the file's (%v))", err)
+		t.Errorf("the ConfigMap differs from dashboards/waypoint.json (error: %v)", err)
 	}
 }
 
@@ -294,12 +293,12 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 // loads that file into Prometheus.
 func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
-		t.Errorf("PrometheusRules with default values = not asked for: %v, want none", o.PrometheusRules)
+		t.Errorf("PrometheusRules with default values = %v, want none", o.PrometheusRules)
 	}
 	_, o := mustRender(t, `prometheusRule: {enabled: true, namespace: monitoring, labels: {release: prometheus}}`)
 	r := o.PrometheusRules["monitoring/demo-gowaypoint"]
 	if r == nil || r.Labels["release"] != "prometheus" {
-		t.Fatalf("PrometheusRules = got %v, want one labeled release=prometheus", o.PrometheusRules)
+		t.Fatalf("PrometheusRules = %v, want one labeled release=prometheus", o.PrometheusRules)
 	}
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "alerts.yaml")
 	if err != nil {
@@ -308,7 +307,7 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	var file struct{ Groups []any }
 	if err := yaml.Unmarshal(raw, &file); err != nil || len(file.Groups) == 0 ||
 		!reflect.DeepEqual(r.Spec.Groups, file.Groups) {
-		t.Errorf("the rule groups differ from the alerts file (error: the groups are not those of the file (%v))", err)
+		t.Errorf("the rule groups differ from the alerts file (error: %v)", err)
 	}
 }
 
@@ -331,7 +330,7 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Metadata.Version != "9.8.7" || got.Metadata.AppVersion != "9.8.7" || got.Validate() != nil {
-		t.Errorf("chart metadata = metadata %+v, %v, want a valid chart of version 9.8.7", got.Metadata, got.Validate())
+		t.Errorf("chart metadata = %+v (error: %v), want a valid chart of version 9.8.7", got.Metadata, got.Validate())
 	}
 	if len(got.Templates) != len(want.Templates) || len(got.Files) != len(want.Files) ||
 		!reflect.DeepEqual(got.Values, want.Values) || string(got.Schema) != string(want.Schema) {

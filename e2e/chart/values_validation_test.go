@@ -149,8 +149,7 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, tc.values)
 			if err == nil {
-				t.Fatalf("rendering succeeded, want an error; manifests:\naccepted:\n%s",
-					strings.Join(r.Manifests, "\n"))
+				t.Fatalf("rendering succeeded, want an error; manifests:\n%s", strings.Join(r.Manifests, "\n"))
 			}
 			if !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("rendering error = %v, want it to contain %q", err, tc.want)
@@ -173,10 +172,10 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 		all := strings.Join(r.Manifests, "\n---\n")
 		changed := strings.Replace(all, change[0], change[1], 1)
 		if changed == all {
-			t.Fatalf("the manifests do not contain %q is not there", change[0])
+			t.Fatalf("the manifests do not contain %q", change[0])
 		}
 		if _, err := Decode(strings.Split(changed, "\n---\n")); err == nil {
-			t.Errorf("Decode() with %q is accepted succeeded, want an error", change[1])
+			t.Errorf("Decode() with %q succeeded, want an error", change[1])
 		}
 	}
 }

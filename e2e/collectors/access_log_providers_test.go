@@ -70,10 +70,10 @@ spec:
 	})
 	if r := entry.GetRequest(); r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" ||
 		entry.GetResponse().GetResponseCode().GetValue() != 200 {
-		t.Errorf("HTTP log entry = HTTP: %v, want /logged with x-user: alice and status 200", entry)
+		t.Errorf("HTTP log entry = %v, want /logged with x-user: alice and status 200", entry)
 	}
 	if got := entry.GetCommonProperties().GetUpstreamCluster(); !strings.HasPrefix(got, "inbound-vip|80|http|echo-v1") {
-		t.Errorf("upstream cluster = upstream cluster %q, want that of echo-v1", got)
+		t.Errorf("upstream cluster = %q, want that of echo-v1", got)
 	}
 	fake.Eventually(t, "the collector has a record", func() error {
 		for _, r := range c.logRecords() {

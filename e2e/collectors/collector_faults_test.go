@@ -39,7 +39,7 @@ func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&text))
 	found := spanMetricRegexp.FindAllStringSubmatch(text.String(), -1)
 	if len(found) != 3 {
-		t.Fatalf("span metrics = metrics of spans: %q, want three", found)
+		t.Fatalf("span metrics = %q, want three", found)
 	}
 	for _, s := range found {
 		n, err := strconv.Atoi(s[2])

@@ -155,7 +155,7 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 	select {
 	case <-listening:
 	case <-exited:
-		t.Fatalf("the collector for the collector for %s has ended exited before it listened", p.protocol)
+		t.Fatalf("the collector for %s exited before it listened", p.protocol)
 	case <-time.After(time.Minute):
 		t.Fatalf("the collector for %s does not start", p.protocol)
 	}

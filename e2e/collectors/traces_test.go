@@ -136,7 +136,7 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					h, ok := handlers.Load(name)
 					if !ok {
-						t.Errorf("%s is asked too early received a request before its handler was set", name)
+						t.Errorf("%s received a request before its handler was set", name)
 						return
 					}
 					h.(http.Handler).ServeHTTP(w, r)
@@ -198,7 +198,7 @@ func checkTrace(
 	}
 	outside, waypoint, inside := by["client Client"], by["waypoint.default Server"], by["backend Server"]
 	if outside.Span == (ptrace.Span{}) || waypoint.Span == (ptrace.Span{}) || inside.Span == (ptrace.Span{}) {
-		t.Fatalf("spans = spans of %v, want one each from the client, the waypoint and the backend", by)
+		t.Fatalf("spans = %v, want one each from the client, the waypoint and the backend", by)
 	}
 	if waypoint.ParentSpanID() != outside.SpanID() || inside.ParentSpanID() != waypoint.SpanID() {
 		t.Errorf("the trace does not join: client %s, waypoint %s of %s, backend of %s", outside.SpanID(),

@@ -111,7 +111,7 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		}
 	}
 	if r.wantReason == "" || r.subject() == "" {
-		t.Fatalf("case %q has no reason, or nothing that it is about lacks a reason or a subject", block)
+		t.Fatalf("case %q lacks a reason or a subject", block)
 	}
 	return r
 }

@@ -106,6 +106,6 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 		return nil
 	})
 	if took := time.Since(sentAt); took > 2*time.Second+machine.MaxDelaySince(sentAt) {
-		t.Errorf("the new cause was logged after the new cause waited %v for old ones, want within 2s", took)
+		t.Errorf("the new cause was logged after %v, want within 2s", took)
 	}
 }

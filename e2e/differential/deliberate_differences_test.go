@@ -149,7 +149,7 @@ func envoyOutcome(
 	var outcome pair.RBACFilterChainResult
 	err := e.RunQueries(ctx, c, []reference.Query{{Request: r}}, func(_ reference.Query, reply *reference.Reply) {
 		if reason := reply.MalformedReason(); reason != "" {
-			t.Errorf("Envoy rejected the request: envoy refuses the request: %s", reason)
+			t.Errorf("Envoy rejected the request: %s", reason)
 		}
 		var err error
 		if outcome, err = reply.Outcome(); err != nil {

@@ -72,7 +72,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 			}
 			t.Logf("%d paths seen alike; refused: %v", seen, rejected)
 			if seen < 2000 {
-				t.Errorf("only %d paths came to the filters paths reached the filters, want at least 2000", seen)
+				t.Errorf("%d paths reached the filters, want at least 2000", seen)
 			}
 		})
 	}

@@ -113,7 +113,7 @@ func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
 	r, ok := m.Waypoint.XDSClient().Get(typeURL, name)
 	if !ok {
-		m.T.Fatalf("istiod did not send istiod has sent no %s %s", typeURL, name)
+		m.T.Fatalf("istiod did not send %s %s", typeURL, name)
 	}
 	return r.Any()
 }
@@ -175,5 +175,5 @@ func checkSameLines(t *testing.T, name, got, want string) {
 			return
 		}
 	}
-	t.Errorf("%s: istiod has more: got fewer lines than istiod sends", name)
+	t.Errorf("%s: got fewer lines than istiod sends", name)
 }

@@ -142,8 +142,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				if status, err := load[i].get("/always"); status != 200 {
-					t.Errorf("GET /always = a request that every configuration allows got %d, %v, want 200 under "+
-						"every configuration", status, err)
+					t.Errorf("GET /always = %d, %v, want 200 under every configuration", status, err)
 				}
 				requests.Add(1)
 				time.Sleep(time.Millisecond) // leave CPU time for other tests
@@ -188,7 +187,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 		}
 	}
 	if n := requests.Load(); n < 500 {
-		t.Errorf("sent only %d requests: that is no steady load requests during the changes, want at least 500", n)
+		t.Errorf("sent %d requests during the changes, want at least 500", n)
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)
@@ -230,6 +229,6 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 		expect([]string{"/a", "/b"}[round], 403)
 	}
 	if n := c.tunnelCount.Load(); n != 1 {
-		t.Errorf("the client opened %d tunnels tunnels, want 1", n)
+		t.Errorf("the client opened %d tunnels, want 1", n)
 	}
 }

@@ -61,7 +61,7 @@ spec:
 	select {
 	case how := <-ended:
 		if how != "7" && how != "reset" {
-			t.Errorf("the stream ended with it ended with %q, want gRPC status 7 or a reset", how)
+			t.Errorf("the stream ended with %q, want gRPC status 7 or a reset", how)
 		}
 	case <-time.After(time.Minute):
 		t.Error("the stream is still open after a minute, want it closed")

@@ -32,7 +32,7 @@ func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	if len(files) < 40 {
-		t.Errorf("found %d fixtures fixtures, want at least 40", len(files))
+		t.Errorf("found %d fixtures, want at least 40", len(files))
 	}
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {

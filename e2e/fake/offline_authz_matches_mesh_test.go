@@ -85,7 +85,7 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 	}
 	for _, word := range []string{"waypoint ALLOW", "waypoint DENY", "ztunnel ALLOW", "ztunnel DENY"} {
 		if decisionCounts[word] < 15 {
-			t.Errorf("decision counts = %v: the test says little, want at least 15 of each", decisionCounts)
+			t.Errorf("decision counts = %v, want at least 15 of each", decisionCounts)
 		}
 	}
 }

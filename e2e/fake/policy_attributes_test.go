@@ -189,7 +189,7 @@ spec:
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})
 	for _, problem := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
-		t.Errorf("unexpected unsupported configuration: census: %s", problem)
+		t.Errorf("unexpected unsupported configuration: %s", problem)
 	}
 	from := m.ClientPod("sleep")
 	for _, kind := range trafficKinds {

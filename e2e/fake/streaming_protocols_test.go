@@ -110,8 +110,7 @@ func checkGRPCDeadlineOnSlowServer(ctx context.Context, t *testing.T, c testgrpc
 	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") &&
 		time.Now().After(deadline)
 	if status.Code(err) != codes.DeadlineExceeded && !late {
-		t.Errorf("call to a server that sleeps past the deadline = a server that sleeps beyond the deadline: %v, "+
-			"want DeadlineExceeded", err)
+		t.Errorf("call to a server that sleeps past the deadline = %v, want DeadlineExceeded", err)
 	}
 }
 
@@ -236,7 +235,7 @@ spec:
 		}
 	}
 	if len(seen) != 2 {
-		t.Errorf("pods used = only %v were used, want both", seen)
+		t.Errorf("pods used = %v, want both", seen)
 	}
 }
 

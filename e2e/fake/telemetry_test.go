@@ -287,7 +287,7 @@ spec:
 	one, _ := by("istio_requests_total", "echo-v1")
 	two, _ := by("istio_requests_total", "echo-v2")
 	if _, has := one["source_app"]; has || one["team"] != "blue" {
-		t.Errorf("labels of echo-v1 = echo-v1: %v, want team=blue and no source_app", one)
+		t.Errorf("labels of echo-v1 = %v, want team=blue and no source_app", one)
 	}
 	for label, want := range map[string]string{
 		"request_host": "host.example", "caller": "sleep", "version": "unknown", "source_version": "good",
@@ -297,10 +297,10 @@ spec:
 		}
 	}
 	if _, has := two["team"]; has || two["source_app"] != "sleep" {
-		t.Errorf("labels of echo-v2 = echo-v2: %v, want source_app=sleep and no team", two)
+		t.Errorf("labels of echo-v2 = %v, want source_app=sleep and no team", two)
 	}
 	if s, ok := by("istio_request_bytes_count", "echo-v1"); ok {
-		t.Errorf("found the disabled metric a metric that is switched off: %v, want no series", s)
+		t.Errorf("found the disabled metric %v, want no series", s)
 	}
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("istio_request_bytes_count of echo-v2 is missing, want it kept")

@@ -119,6 +119,6 @@ spec:
 	testutil.NoError(t, err)
 	if len(sent.GetResources()) != 1 ||
 		!strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {
-		t.Errorf("istiod sent istiod sends %v, want one plugin with the registry password", sent)
+		t.Errorf("istiod sent %v, want one plugin with the registry password", sent)
 	}
 }

@@ -89,8 +89,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		}
 	}
 	if matched < len(policies) {
-		t.Errorf("%d connections were matched: the test says little connections matched, want at least %v",
-			matched, len(policies))
+		t.Errorf("%d connections matched, want at least %v", matched, len(policies))
 	}
 }
 

@@ -31,7 +31,7 @@ func TestBlockedStdoutDoesNotBlockWaypoint(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := proxy.(proxyproc.ProxyWithGracefulShutdown).Terminate(ctx); err != nil {
-		t.Errorf("Terminate() failed: after SIGTERM: %v", err)
+		t.Errorf("Terminate() failed: %v", err)
 	}
 }
 

@@ -123,7 +123,7 @@ func runTCPSessionScenario(t *testing.T, s *faultTestMesh, fault string) clientO
 	testutil.NoError(t, err)
 	if fault != faultRefused {
 		if o := sendAndAwaitEcho(c, "hello"); o.statusCodeOrFailure != resultEchoed {
-			t.Errorf("echo before the fault = before the trouble a client gets %s, want success", o.statusCodeOrFailure)
+			t.Errorf("echo before the fault = %s, want success", o.statusCodeOrFailure)
 		}
 		testutil.NoError(t, r.startFault(fault, faultOnNextData))
 	}

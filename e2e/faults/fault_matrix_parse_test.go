@@ -57,7 +57,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 				t.Errorf("cells.md: %s: %v", c, err)
 			}
 			if faultSuitesByDependency[c.faultyPeerName].scenariosByFaultTiming[c.phaseAtFault] == nil {
-				t.Errorf("cells.md: no scenario implements cells.md: %s: nobody tries that", c)
+				t.Errorf("cells.md: no scenario implements %s", c)
 			}
 			cells = append(cells, c)
 			rowCounts[c.faultyPeerName+": "+c.phaseAtFault+": "+c.faultKind]++

@@ -50,7 +50,7 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	})
 	for range 10 {
 		if _, err := admin.AdminRequest(ctx, "GET", "/ready"); err != nil {
-			t.Fatalf("GET /ready failed: the admin port: %v", err)
+			t.Fatalf("GET /ready failed: %v", err)
 		}
 	}
 	for log := ""; !strings.Contains(log, "out of file descriptors") ||

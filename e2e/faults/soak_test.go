@@ -126,7 +126,7 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 				}
 				if tunnel, err := c.Connect(context.Background(), serviceVIP("session")); err == nil {
 					if o := sendAndAwaitEcho(tunnel, "hello"); o.statusCodeOrFailure != resultEchoed {
-						t.Errorf("echo on a session = a session gets %s, want success", o.statusCodeOrFailure)
+						t.Errorf("echo on a session = %s, want success", o.statusCodeOrFailure)
 					}
 					_ = tunnel.Close() // the echo has been checked
 				}

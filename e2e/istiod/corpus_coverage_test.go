@@ -35,7 +35,7 @@ func TestSamplePoliciesUseEveryField(t *testing.T) {
 	}
 	slices.Sort(missing)
 	for _, name := range slices.Compact(missing) {
-		t.Errorf("no corpus policy that istiod accepts uses %s is in no policy of the corpus that istiod takes", name)
+		t.Errorf("no corpus policy that istiod accepts uses %s", name)
 	}
 }
 

@@ -254,7 +254,7 @@ func compareFilterChains(
 				strings.Join(q.policyNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
-			t.Errorf("istiod panicked: istiod dies: %s: %s", panicMsg, q.describeCase(c))
+			t.Errorf("istiod panicked: %s: %s", panicMsg, q.describeCase(c))
 			continue
 		}
 		ours, err := q.generateFiltersWithoutIstiod(c, release.Version)

@@ -78,18 +78,18 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	version := pod.Labels["version"]
 	out, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
 	if err != nil || strings.TrimSpace(out) != version {
-		t.Errorf("Exec() = exec: %q, %v, want %q", out, err, version)
+		t.Errorf("Exec() = %q, %v, want %q", out, err, version)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
 		!strings.Contains(err.Error(), "exit code 1") {
-		t.Errorf("Exec() of a failing command = exec of a command that fails: %v, want exit code 1", err)
+		t.Errorf("Exec() of a failing command = %v, want exit code 1", err)
 	}
 	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
 		t.Error("Exec() of a missing command succeeded, want an error")
 	}
 	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
-		t.Errorf("GetLogs() = logs: %q, %v, want a line about version %v", logs, err, version)
+		t.Errorf("GetLogs() = %q, %v, want a line about version %v", logs, err, version)
 	}
 	if s.release != "" {
 		return // istioctl is of another version
@@ -98,12 +98,12 @@ func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
 	// mirror pod.
 	out, err = s.Istioctl(ctx, "proxy-status")
 	if err != nil {
-		t.Errorf("istioctl proxy-status failed: proxy-status: %v", err)
+		t.Errorf("istioctl proxy-status failed: %v", err)
 	}
 	t.Log(out)
 	out, err = s.Istioctl(ctx, "version")
 	if err != nil || !strings.Contains(out, "control plane version: 1.") {
-		t.Errorf("istioctl version = version: %q, %v, want the control plane's version", out, err)
+		t.Errorf("istioctl version = %q, %v, want the control plane's version", out, err)
 	}
 }
 
@@ -153,7 +153,7 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	for i := 0; i < 200 && len(versions) < 2; i++ {
 		a := mustSendHello(t, client, http.MethodGet)
 		if a.status != http.StatusOK {
-			t.Fatalf("GET response = GET: %s, want 200", a)
+			t.Fatalf("GET response = %s, want 200", a)
 		}
 		versions[a.backendVersion]++
 	}
@@ -262,7 +262,7 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		switch {
 		case method == http.MethodGet:
 			if a.status != http.StatusOK {
-				t.Errorf("GET response = GET: %s, want 200", a)
+				t.Errorf("GET response = %s, want 200", a)
 			}
 		case a.status != http.StatusForbidden:
 			t.Errorf("%s response = %s, want 403", method, a)
@@ -304,7 +304,7 @@ func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	defer other.Close()
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
-		t.Errorf("response to the allowed principal = the principal that is allowed: %s, want 200", a)
+		t.Errorf("response to the allowed principal = %s, want 200", a)
 	}
 	s.deleteManifests(ctx, t, policy)
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)

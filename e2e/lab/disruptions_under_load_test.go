@@ -213,7 +213,7 @@ func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztu
 	}
 	t.Cleanup(o.Close)
 	if a := mustSendHello(t, o.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-		t.Fatalf("GET response = GET: %s, want 200", a)
+		t.Fatalf("GET response = %s, want 200", a)
 	}
 	return o
 }
@@ -240,7 +240,7 @@ spec:
 	for time.Since(began) < 2*ttl {
 		observer.StopReusingConns() // force a new handshake
 		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-			t.Fatalf("GET response = GET: %s, want 200", a)
+			t.Fatalf("GET response = %s, want 200", a)
 		}
 		leaf := observer.PeerCertificate()
 		// istiod backdates to allow for clock skew.
@@ -267,7 +267,7 @@ func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	// There must be logs of the first pod, its replacement, and the pod with
 	// short-lived certificates.
 	if err != nil || len(files) < 3 {
-		t.Fatalf("waypoint logs = logs of waypoints: %q, %v, want at least three", files, err)
+		t.Fatalf("waypoint logs = %q, %v, want at least three", files, err)
 	}
 	requests, errors := 0, 0
 	logLine := regexp.MustCompile(`^\[[^]]+\] "[^"]*" (\d+) (\S+) `)

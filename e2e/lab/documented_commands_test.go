@@ -92,7 +92,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 		ran += s.checkDocCommand(ctx, t, dir, command, want)
 	}
 	if ran < 15 {
-		t.Errorf("ran %d commands were found commands, want at least 15", ran)
+		t.Errorf("ran %d commands, want at least 15", ran)
 	}
 }
 

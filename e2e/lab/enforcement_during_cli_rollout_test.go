@@ -136,15 +136,14 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	if out, err := s.RunShellCommand(ctx,
 		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
 		strings.Contains(out, "waypoint") {
-		t.Errorf("Service labels and annotations = the Service is left with %s, %v, want no mention of a waypoint",
-			out, err)
+		t.Errorf("Service labels and annotations = %s, %v, want no mention of a waypoint", out, err)
 	}
 	end()
 	for _, violation := range prober.policyViolations {
 		t.Errorf("policy violation: %v", violation)
 	}
 	if prober.resultCounts["403"] < 100 {
-		t.Errorf("probe results = only %v: was anybody asked?, want at least 100 denials", prober.resultCounts)
+		t.Errorf("probe results = %v, want at least 100 denials", prober.resultCounts)
 	}
 	t.Logf("what was forbidden got %v", prober.resultCounts)
 }

@@ -145,18 +145,18 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 		t.Fatalf("parse error: %v; input:\n%q", err, out)
 	}
 	if census.Counts["honoured"] < 100 {
-		t.Errorf("field counts = only %v fields: is there a configuration?, want at least 100 supported", census.Counts)
+		t.Errorf("field counts = %v, want at least 100 supported", census.Counts)
 	}
 	for _, f := range census.Fields {
 		switch {
 		case f.Class != "inert":
 			t.Errorf("%s: %s = %s has class %s, want inert: %s", f.Resource, f.Path, f.Example, f.Class, f.Why)
 		case f.Why == "":
-			t.Errorf("field %s is inert, and nobody says why is inert without a stated reason", f.Path)
+			t.Errorf("field %s is inert without a stated reason", f.Path)
 		}
 	}
 	for _, r := range census.Refusals {
-		t.Errorf("unexpected fail-closed resource: refused: %v", r)
+		t.Errorf("unexpected fail-closed resource: %v", r)
 	}
 	t.Logf("fields by class: %v, notes: %v, settings: %v", census.Counts, census.Notes, census.Settings)
 }
@@ -327,8 +327,7 @@ func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testin
 	}
 	printed := run("apply --service-account helloworld-v1 --image " + WaypointImage)
 	if !strings.Contains(printed, "kubectl") || !strings.Contains(printed, "Nothing was changed") {
-		t.Errorf("apply without --yes printed:\nwithout --yes it has to print:\n%s\nwant the kubectl commands and "+
-			`"Nothing was changed"`, printed)
+		t.Errorf("apply without --yes printed:\n%s\nwant the kubectl commands and \"Nothing was changed\"", printed)
 	}
 	run("apply --service-account helloworld-v1 --canary 10% --yes --image " + WaypointImage)
 	run("canary 100% --service-account helloworld-v1 --yes")

@@ -21,7 +21,7 @@ kind: Service
 metadata: {name: b, namespace: a}
 `))
 	if err != nil || len(objects) != 2 || objects[0].GetName() != "a" || objects[1].GetNamespace() != "a" {
-		t.Errorf("parseManifests() = parsed %v, %v, want namespace a and an object in it", objects, err)
+		t.Errorf("parseManifests() = %v, %v, want namespace a and an object in it", objects, err)
 	}
 	if _, err := parseManifests([]byte("kind: [")); err == nil {
 		t.Error("parseManifests() with invalid YAML succeeded, want an error")
@@ -40,13 +40,12 @@ func TestPollUntilSuccess(t *testing.T) {
 	}
 	last := errors.New("never")
 	if err := pollUntilSuccess(context.Background(), 0, func() error { return last }); !errors.Is(err, last) {
-		t.Errorf("pollUntilSuccess() after the timeout = after the time is over: %v, want the last error", err)
+		t.Errorf("pollUntilSuccess() after the timeout = %v, want the last error", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := pollUntilSuccess(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) ||
 		!errors.Is(err, context.Canceled) {
-		t.Errorf("pollUntilSuccess() after cancellation = after the context: %v, want the last error and "+
-			"context.Canceled", err)
+		t.Errorf("pollUntilSuccess() after cancellation = %v, want the last error and context.Canceled", err)
 	}
 }

@@ -111,7 +111,7 @@ func (s *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml strin
 func eventually(t *testing.T, limit time.Duration, f func() error) {
 	t.Helper()
 	if err := pollUntilSuccess(context.Background(), limit, f); err != nil {
-		t.Fatalf("timed out after after %v: %v", limit, err)
+		t.Fatalf("timed out after %v: %v", limit, err)
 	}
 }
 

@@ -93,7 +93,7 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
 		a.backendVersion != "v2" {
-		t.Errorf("response to the allowed principal = the principal that is allowed: %s, want 200 from v2", a)
+		t.Errorf("response to the allowed principal = %s, want 200 from v2", a)
 	}
 	if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
 		!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, waypointName)}) {

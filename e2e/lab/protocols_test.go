@@ -133,8 +133,7 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Error("a denied client's echo succeeded, want an error")
 	}
 	if err := checkEcho(allowed); err != nil {
-		t.Errorf("echo on the allowed principal's connection failed: the connection of the principal that is "+
-			"allowed: %v", err)
+		t.Errorf("echo on the allowed principal's connection failed: %v", err)
 	}
 	s.deleteManifests(ctx, t, policy)
 	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)

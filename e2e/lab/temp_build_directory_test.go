@@ -19,7 +19,7 @@ func TestNewBuildDirDeletesOnlyAbandonedBuildDirs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(leftover); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Stat() of the abandoned directory = what was left is still there: %v, want ErrNotExist", err)
+		t.Errorf("Stat() of the abandoned directory = %v, want ErrNotExist", err)
 	}
 	second, err := newBuildDir(temp) // while the first is still locked
 	if err != nil {

@@ -180,7 +180,7 @@ func (o *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t
 		for n := range batch {
 			if a := sendRequestToPath(o.meshClient.HTTPClient(o.vip, false), http.MethodDelete,
 				fmt.Sprint(path, n)); a.status != http.StatusForbidden {
-				t.Fatalf("DELETE response = DELETE: %s, want 403", a)
+				t.Fatalf("DELETE response = %s, want 403", a)
 			}
 		}
 		for n := range batch {

@@ -121,7 +121,7 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 	})
 
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {
-		t.Fatalf("status under a dry-run policy = a dry-run policy resulted in status %d, want 200", status)
+		t.Fatalf("status under a dry-run policy = %d, want 200", status)
 	}
 	fake.Eventually(t, "NOT YET", func() error {
 		return w.runAndCheckExitCodeAndOutput(ready, 1, "NOT YET", "calls from cluster.local/ns/other/sa/sleep would be denied")

@@ -57,7 +57,7 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 			t.Errorf("query of alert %s = %v, want firing = %v", rule.Alert, got, expectedFiringAlerts[rule.Alert])
 		}
 		if !strings.Contains(string(page), "`"+rule.Alert+"`") {
-			t.Errorf("docs/guides/alerts.md does not mention docs/guides/alerts.md has nothing about %s", rule.Alert)
+			t.Errorf("docs/guides/alerts.md does not mention %s", rule.Alert)
 		}
 	}
 }

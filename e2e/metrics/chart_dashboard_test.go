@@ -103,7 +103,7 @@ func TestChartDashboardQueriesReturnData(t *testing.T) {
 	}
 	for _, name := range requiredDashboardMetrics {
 		if !used[name] {
-			t.Errorf("the dashboard does not use the dashboard has nothing about %s", name)
+			t.Errorf("the dashboard does not use %s", name)
 		}
 	}
 }

@@ -169,7 +169,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 	// Both ports must have been scraped, and both must report the requests.
 	for _, job := range []string{istioScrapeJob, "envoy-stats"} {
 		if len(p.queryLabelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
-			t.Errorf("job job %s: few requests has fewer than five response codes, want at least five", job)
+			t.Errorf("job %s has fewer than five response codes, want at least five", job)
 		}
 	}
 	if len(p.queryLabelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
@@ -194,8 +194,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 			continue
 		}
 		if _, known := least[name]; !known {
-			t.Errorf("unknown Istio dashboard %s: a new dashboard of Istio; say how many of its queries concern "+
-				"waypoints; add the number of its queries that concern waypoints", name)
+			t.Errorf("unknown Istio dashboard %s; add the number of its queries that concern waypoints", name)
 		}
 		t.Run(name, func(t *testing.T) {
 			b, err := os.ReadFile(file)
@@ -217,7 +216,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 				}
 			}
 			if withData < least[name] {
-				t.Errorf("only %d queries have data queries returned data, want at least %v", withData, least[name])
+				t.Errorf("%d queries returned data, want at least %v", withData, least[name])
 			}
 			t.Logf("%d queries have data; others are not of a waypoint: %v", withData, others)
 		})
@@ -241,7 +240,7 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 		text := fmt.Sprintf(format, args...)
 		got := p.queryLabelSets(text)
 		if len(got) == 0 {
-			t.Errorf("query returned no data: no data: %s", text)
+			t.Errorf("query returned no data: %s", text)
 		}
 		missing := map[string]bool{}
 		for label := range strings.SplitSeq(by, ",") {

@@ -74,7 +74,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 		names = append(names, want.name)
 		f := families[want.name]
 		if f == nil {
-			t.Errorf("the scrape lacks the metric %s is missing", want.name)
+			t.Errorf("the scrape lacks the metric %s", want.name)
 			continue
 		}
 		if got := strings.ToLower(f.GetType().String()); got != want.kind {
@@ -88,8 +88,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 		}
 		if !strings.Contains(text, "# TYPE "+want.name+" "+want.kind+"\n") ||
 			strings.Contains(text, "# HELP "+want.name+" ") {
-			t.Errorf("%s: not one TYPE line and no HELP line, as from Envoy: want one TYPE line and no HELP line, as "+
-				"from Envoy", want.name)
+			t.Errorf("%s: want one TYPE line and no HELP line, as from Envoy", want.name)
 		}
 		if want.kind == "histogram" {
 			if got := bucketBounds(text, want.name); got != istioBucketBounds {
@@ -102,7 +101,7 @@ func checkMetricNamesAndLabels(t *testing.T, text string, families map[string]*d
 	}
 	for _, name := range nonStandardMetricsInUse {
 		if families[name] == nil {
-			t.Errorf("the scrape lacks the metric %s is missing", name)
+			t.Errorf("the scrape lacks the metric %s", name)
 		}
 	}
 }

@@ -126,7 +126,7 @@ func findSeries(
 func checkLabels(t *testing.T, description string, labels, want map[string]string, absent ...string) {
 	t.Helper()
 	if labels == nil {
-		t.Errorf("%s: not there: found no series, want one", description)
+		t.Errorf("%s: found no series, want one", description)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
@@ -235,19 +235,19 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	})
 	if took := time.Since(opened); took < 800*time.Millisecond ||
 		took > 4500*time.Millisecond+machine.MaxDelaySince(opened) {
-		t.Errorf("the session was reported after reported after %v, not 1 s, want about 1s", took)
+		t.Errorf("the session was reported after %v, want about 1s", took)
 	}
 	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
 	checkLabels(t, "istio_tcp_sent_bytes_total", labels,
 		map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
 	if sent.GetCounter().GetValue() != 18 {
-		t.Errorf("istio_tcp_sent_bytes_total = %v bytes were sent, want 18", sent.GetCounter().GetValue())
+		t.Errorf("istio_tcp_sent_bytes_total = %v, want 18", sent.GetCounter().GetValue())
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
 		t.Error("istio_tcp_connections_opened_total is present, want it disabled")
 	}
 	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil ||
 		s.GetCounter().GetValue() != 0 {
-		t.Errorf("closed connections series = closed: %v, want 0", s)
+		t.Errorf("closed connections series = %v, want 0", s)
 	}
 }

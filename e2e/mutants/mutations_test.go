@@ -81,6 +81,6 @@ func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 			strings.TrimSpace(strings.Split(string(f.mutatedSource()), "\n")[f.line-1]), outcome)
 	}
 	if got != want {
-		t.Errorf("mutant outputs:\ngot\n%s\nwant:\n%v", got, want)
+		t.Errorf("mutant outputs:\n%s\nwant:\n%v", got, want)
 	}
 }

@@ -25,8 +25,7 @@ func TestMain(m *testing.M) {
 // TestFixtures runs the multi-network test scenarios in testdata/*.txt.
 func TestFixtures(t *testing.T) {
 	if on.ErrEnablingMultiNetwork != nil || !features.EnableAmbientMultiNetwork {
-		t.Fatalf("istiod was initialized without multi-network support: istiod has been initialised without several "+
-			"networks: %v", on.ErrEnablingMultiNetwork)
+		t.Fatalf("istiod was initialized without multi-network support: %v", on.ErrEnablingMultiNetwork)
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

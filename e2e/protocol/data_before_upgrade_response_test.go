@@ -150,6 +150,6 @@ func TestHugeTrailers(t *testing.T) {
 	stopBystander(t)
 	// A single decoded list would take 36 MB.
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
-		t.Errorf("peak memory grew by the peak of memory has grown by %d MiB MiB, want at most 32", grown>>20)
+		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
 	}
 }

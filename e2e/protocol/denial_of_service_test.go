@@ -185,11 +185,11 @@ func TestFloods(t *testing.T) {
 				this := number.Add(1)
 				sent, received, goAway := runFlood(t, c, a, this)
 				if received > 4000 {
-					t.Errorf("the proxy sent the proxy has sent %d frames frames, want at most 4000", received)
+					t.Errorf("the proxy sent %d frames, want at most 4000", received)
 				}
 				switch {
 				case goAway == nil:
-					t.Errorf("received no GOAWAY after no GOAWAY after %d steps iterations, want one", sent)
+					t.Errorf("received no GOAWAY after %d iterations, want one", sent)
 				case goAway.ErrCode != http2.ErrCodeEnhanceYourCalm:
 					t.Errorf("GOAWAY %v %q, want ENHANCE_YOUR_CALM", goAway.ErrCode, goAway.DebugData())
 				case (goAway.LastStreamID+1)/2 > a.maxStreamsBeforeClose:
@@ -197,12 +197,10 @@ func TestFloods(t *testing.T) {
 						a.maxStreamsBeforeClose)
 				}
 				if sent >= maxFloodIterations {
-					t.Errorf("the connection survived the connection survives %d steps iterations, want it closed",
-						sent)
+					t.Errorf("the connection survived %d iterations, want it closed", sent)
 				}
 				if got := onRequest[this].Load(); got > a.maxRequests {
-					t.Errorf("%d requests have reached the pod requests reached the pod, want at most %v",
-						got, a.maxRequests)
+					t.Errorf("%d requests reached the pod, want at most %v", got, a.maxRequests)
 				}
 			})
 		}
@@ -308,7 +306,7 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) 
 		testutil.NoError(t, err)
 		switch frame := frame.(type) {
 		case *http2.GoAwayFrame:
-			t.Fatalf("got GOAWAY GOAWAY %v %q, want a PING acknowledgment", frame.ErrCode, frame.DebugData())
+			t.Fatalf("got GOAWAY %v %q, want a PING acknowledgment", frame.ErrCode, frame.DebugData())
 		case *http2.PingFrame:
 			if frame.IsAck() {
 				return
@@ -412,7 +410,7 @@ func TestHugeHeaderLists(t *testing.T) {
 				decoder := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
 					if h.Name == ":status" {
 						if received++; h.Value != "431" {
-							t.Errorf("status = status %s, want 431", h.Value)
+							t.Errorf("status = %s, want 431", h.Value)
 						}
 					}
 				})
@@ -433,11 +431,11 @@ func TestHugeHeaderLists(t *testing.T) {
 	}
 	stopBystander(t)
 	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests have reached the pod requests reached the pod, want 0", got)
+		t.Errorf("%d requests reached the pod, want 0", got)
 	}
 	// A single decoded list would take 36 MB.
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
-		t.Errorf("peak memory grew by the peak of memory has grown by %d MiB MiB, want at most 32", grown>>20)
+		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
 	}
 }
 
@@ -520,7 +518,7 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 				t.Fatalf("the proxy accepted %v bytes of headers, want a rejection before %v", sent, limit)
 			}
 			if got := <-ended; !strings.HasPrefix(got, "4") {
-				t.Errorf("response to endless headers = it ended with %s, want 4xx, want 4xx", got)
+				t.Errorf("response to endless headers = %s, want 4xx", got)
 			}
 		})
 	}
@@ -548,7 +546,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	time.Sleep(200 * time.Millisecond) // observe the proxy while it holds the requests
 	stopBystander(t)
 	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests have reached the pod requests reached the pod, want 0", got)
+		t.Errorf("%d requests reached the pod, want 0", got)
 	}
 	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 3*100*size {
 		t.Errorf("peak memory grew by %d KiB for 100 header blocks of %d KiB, want at most three times their size",

@@ -66,7 +66,7 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 			added++
 		})
 		if added != 1 {
-			t.Errorf("the route was added in %d places for the route places, want 1", added)
+			t.Errorf("the route was added in %d places, want 1", added)
 		}
 	})
 	dir := t.TempDir()
@@ -107,7 +107,7 @@ func runHTTP2ConformanceCases(t *testing.T, c *config.Config, exceptions []h2spe
 		}
 	})
 	if count < 140 {
-		t.Errorf("ran only %d cases of h2spec h2spec cases, want at least 140", count)
+		t.Errorf("ran %d h2spec cases, want at least 140", count)
 	}
 	for _, e := range exceptions {
 		if !seen[e.caseID] {

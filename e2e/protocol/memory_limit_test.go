@@ -331,7 +331,7 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 	return func() (int64, time.Duration) {
 		close(ended)
 		if err := g.Wait(); err != nil {
-			t.Errorf("a well-behaved client failed: a bystander: %v", err)
+			t.Errorf("a well-behaved client failed: %v", err)
 		}
 		return requests.Load(), time.Duration(worst.Load())
 	}

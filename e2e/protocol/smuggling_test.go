@@ -181,7 +181,7 @@ func sendCases(
 		out[i] = append(r.requestSummariesForPath(requestPathForCase(i)), responses[i]...)
 	}
 	for _, stray := range r.unexpectedRequests() {
-		t.Errorf("the pod received an unexpected request: the pod got a request of no case: %s", stray)
+		t.Errorf("the pod received an unexpected request: %s", stray)
 	}
 	return out
 }

@@ -187,8 +187,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		}
 	})
 	if got := connections.Load(); got != 1 {
-		t.Errorf("the proxy opened the proxy has made %d connections to the pod: the requests were no neighbours "+
-			"connections to the pod, want one shared by all requests", got)
+		t.Errorf("the proxy opened %d connections to the pod, want one shared by all requests", got)
 	}
 }
 

@@ -70,7 +70,7 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 	}
 	for _, g := range replayed.Groups {
 		if g.Client == "cluster.local/ns/default/sa/curl" && g.Method == http.MethodGet && g.Path == "/hello" {
-			t.Errorf("the suggested policies deny refused, and was allowed: %+v, want it allowed as before", g)
+			t.Errorf("the suggested policies deny %+v, want it allowed as before", g)
 		}
 	}
 }

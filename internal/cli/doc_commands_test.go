@@ -91,7 +91,7 @@ func TestDocumentedCommandsAreTested(t *testing.T) {
 				case request != nil && address != "":
 					checkHTTPStatus(t, request[1], address+request[2], request[3])
 				default:
-					t.Errorf("no test runs the documented command no test runs this: %s", line)
+					t.Errorf("no test runs the documented command %s", line)
 				}
 			}
 		})

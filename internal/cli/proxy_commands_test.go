@@ -47,7 +47,7 @@ func TestRequestCommand(t *testing.T) {
 	cmd := newRootCommand()
 	cmd.SetArgs([]string{"request", "GET", "/", "--debug-port", "22"})
 	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "invalid --debug-port 22") {
-		t.Errorf(`Execute() = port 22: %v, want "invalid --debug-port 22"`, err)
+		t.Errorf(`Execute() = %v, want "invalid --debug-port 22"`, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestWaitUntilReady(t *testing.T) {
 	defer never.Close()
 	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil ||
 		!strings.Contains(err.Error(), "503") {
-		t.Errorf("waitUntilReady() = never ready: %v, want an error with status 503", err)
+		t.Errorf("waitUntilReady() = %v, want an error with status 503", err)
 	}
 }
 
@@ -107,8 +107,7 @@ func TestParseLogLevel(t *testing.T) {
 	}
 	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn ||
 		!slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
-		t.Errorf("parseLogLevel() = levels that do not exist: %v, %q, want WARN and the two invalid levels",
-			got, invalid)
+		t.Errorf("parseLogLevel() = %v, %q, want WARN and the two invalid levels", got, invalid)
 	}
 }
 
@@ -153,11 +152,11 @@ func TestProxyRejectsInvalidBootstrap(t *testing.T) {
 func TestIgnoredSettingsAreReported(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	if got := ignoredSettings(b); len(got) != 0 {
-		t.Errorf("ignoredSettings() without settings = nothing is set: %v, want none", got)
+		t.Errorf("ignoredSettings() without settings = %v, want none", got)
 	}
 	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
 	if got := ignoredSettings(b); len(got) != 2 {
-		t.Errorf("ignoredSettings() = two settings: %v, want two", got)
+		t.Errorf("ignoredSettings() = %v, want two", got)
 	}
 }
 

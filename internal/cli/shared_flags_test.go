@@ -135,7 +135,7 @@ func TestFlagValuesAreCompleted(t *testing.T) {
 		})
 	}
 	if checked < 20 {
-		t.Errorf("only %d flags list their values flags list their values, want at least 20", checked)
+		t.Errorf("%d flags list their values, want at least 20", checked)
 	}
 	if out, _ := runCommand(t, cobra.ShellCompRequestCmd, "authz", "lint", "--disable",
 		""); !strings.Contains(out, "path-bypass\n") {

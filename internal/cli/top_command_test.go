@@ -109,8 +109,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		` *REQ/S  ERRORS  DENIED/S +P50 +P99 +ROUTE\n *\S+ +0 % +\S+ +\S+ ms +\S+ ms +helloworld\.\S+ \S+\n\n` +
 		` *DECISIONS/S +SINCE START +POLICY\n *\S+ +\d+ +denied: no ALLOW policy matched\n *\S+ +\d+ +allowed by ALLOW default/allow-get\n`)
 	if !want.MatchString(text) || strings.Count(text, "REQ/S") < 2 || strings.Contains(text, "\x1b") {
-		t.Errorf("top printed:\nprinted\n%s\nwant at least two tables, without escape sequences, that match %v",
-			text, want)
+		t.Errorf("top printed:\n%s\nwant at least two tables, without escape sequences, that match %v", text, want)
 	}
 }
 
@@ -133,7 +132,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := samples.Load(); n < 4 {
-		t.Errorf("top took %d looks samples, want at least 4", n)
+		t.Errorf("top took %d samples, want at least 4", n)
 	}
 }
 

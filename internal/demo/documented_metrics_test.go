@@ -56,11 +56,11 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	}
 	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), readAllDocs(t)
 	if len(names) < 20 {
-		t.Errorf("the scrape has the page has only %d metrics of ours waypoint metrics, want at least 20", len(names))
+		t.Errorf("the scrape has %d waypoint metrics, want at least 20", len(names))
 	}
 	for _, m := range names {
 		if !strings.Contains(text, string(m[1])) {
-			t.Errorf("metric no page under docs/ says what %s is is not documented under docs/", m[1])
+			t.Errorf("metric %s is not documented under docs/", m[1])
 		}
 	}
 }
@@ -79,7 +79,7 @@ func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 	}
 	names := regexp.MustCompile(`(?:Counter\(|Gauge\(|{Name: )"(\w+)"`).FindAllSubmatch(source, -1)
 	if len(names) < 40 {
-		t.Errorf("found only %d metrics were found in the source metrics in the source, want at least 40", len(names))
+		t.Errorf("found %d metrics in the source, want at least 40", len(names))
 	}
 	for _, m := range names {
 		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
@@ -98,10 +98,10 @@ func TestSettingsAreDocumented(t *testing.T) {
 	}
 	for _, m := range setting.FindAllSubmatch(b, -1) {
 		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
-			t.Errorf("GOWAYPOINT_no page under docs/ says what GOWAYPOINT_%s does is not documented under docs/", m[1])
+			t.Errorf("GOWAYPOINT_%s is not documented under docs/", m[1])
 		}
 	}
 	if found < 7 {
-		t.Errorf("found only %d settings were found in the source settings in the source, want at least 7", found)
+		t.Errorf("found %d settings in the source, want at least 7", found)
 	}
 }

@@ -87,7 +87,7 @@ func TestRateLimitGuideExampleWorks(t *testing.T) {
 			allowed, status, retryAfter)
 	}
 	if status, _ := checkout("bob"); status != http.StatusOK {
-		t.Errorf("status for another user = another user got status %d, want 200", status)
+		t.Errorf("status for another user = %d, want 200", status)
 	}
 }
 

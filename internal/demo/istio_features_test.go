@@ -33,7 +33,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 		map[string]string{"policy.yaml": policyYAMLWithPodSelector("waypoint")})
 	for range 10 { // opens tunnels to both pods
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 200 {
-			t.Fatalf("response with the waypoint allowed = with the waypoint allowed: %d %s, want 200", status, body)
+			t.Fatalf("response with the waypoint allowed = %d %s, want 200", status, body)
 		}
 	}
 	if warnings := s.mesh.Load().Warnings; len(warnings) > 0 {
@@ -45,13 +45,12 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	testutil.NoError(t, s.applyManifests(t.Context(), files))
 	for range 10 {
 		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {
-			t.Fatalf("response with only the client allowed = with only the client allowed: %d %s, want 503",
-				status, body)
+			t.Fatalf("response with only the client allowed = %d %s, want 503", status, body)
 		}
 	}
 	if warnings := strings.Join(s.mesh.Load().Warnings,
 		"\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
-		t.Errorf("warnings = warnings = %q, want one about allowing the waypoint's principal", warnings)
+		t.Errorf("warnings = %q, want one about allowing the waypoint's principal", warnings)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 	var out bytes.Buffer
 	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", requests: wrong}})
 	if !errors.Is(err, ErrUnexpectedResponse) {
-		t.Errorf("runScenario() = error %v, want ErrUnexpectedResponse", err)
+		t.Errorf("runScenario() = %v, want ErrUnexpectedResponse", err)
 	}
 	for _, want := range []string{
 		"UNEXPECTED: got status 200, expected 403", "UNEXPECTED: got status 403, expected 200",

@@ -52,7 +52,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 		}
 		sendRequest(t, s, "GET", "/hello", nil)
 		if explanation := (<-seen).explain(); !strings.Contains(explanation, "allowed: ") {
-			t.Errorf(`explanation = it is explained by %q, want it to contain "allowed: "`, explanation)
+			t.Errorf(`explanation = %q, want it to contain "allowed: "`, explanation)
 		}
 		s.Close()
 	}
@@ -77,7 +77,7 @@ func TestBannerExamplesForClusterManifests(t *testing.T) {
 	// The page binds the waypoint with kubectl, so the demo supplies its own.
 	delete(started, "waypoint.yaml")
 	if len(started) != 2 {
-		t.Fatalf("the page has the page has %d files files, want 2", len(started))
+		t.Fatalf("the page has %d files, want 2", len(started))
 	}
 	for name, c := range map[string]struct {
 		files map[string]string
@@ -125,7 +125,7 @@ spec:
 			s.printBanner(&out)
 			for _, want := range c.want {
 				if !regexp.MustCompile(want).MatchString(out.String()) {
-					t.Errorf("the banner does not match the greeting has no %q", want)
+					t.Errorf("the banner does not match %q", want)
 				}
 			}
 			requests := 0

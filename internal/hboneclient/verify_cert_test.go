@@ -37,8 +37,7 @@ func TestVerifyWaypointCert(t *testing.T) {
 			t.Errorf("verifyWaypointCert(%q) = %v, want valid = %v", identity, err, good)
 		}
 		if verifyWaypointCert(s, other.RootCertPool(), identity) == nil {
-			t.Errorf("verifyWaypointCert(%q: the certificate of another mesh is taken) with another mesh's root "+
-				"succeeded, want an error", identity)
+			t.Errorf("verifyWaypointCert(%q) with another mesh's root succeeded, want an error", identity)
 		}
 	}
 	if verifyWaypointCert(&tls.ConnectionState{}, mesh.RootCertPool(), "") == nil {

@@ -205,8 +205,7 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") ||
 		!strings.Contains(unsupported[1], "access_log[1]") ||
 		!strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
-		t.Errorf("unsupported settings = reported %q, want the Fluentd logger and the CEL attribute request.pth",
-			unsupported)
+		t.Errorf("unsupported settings = %q, want the Fluentd logger and the CEL attribute request.pth", unsupported)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
 		t.Error("Empty() is true for the compiled logs or false for nil, want the opposite")
@@ -232,8 +231,7 @@ func TestJSONFormatAndStreamLoggers(t *testing.T) {
 		t.Errorf("stdout %q, want %q", got, want)
 	}
 	if got := errs.String(); !strings.Contains(got, `"PUT - -" 204 - 0 0 - - "-"`) {
-		t.Errorf("line in the default format = Envoy's default format gives %q, want the PUT request with status 204",
-			got)
+		t.Errorf("line in the default format = %q, want the PUT request with status 204", got)
 	}
 }
 
@@ -271,7 +269,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 	all[1].Log(&telemetry.Record{ResponseCode: 200, Path: "/2"})
 	files.Close() // flushes
 	if b, _ := os.ReadFile(path); string(b) != "200 /2 -\n" {
-		t.Errorf("file after the rotation = after the rotation the file has %q, want only the second line", b)
+		t.Errorf("file after the rotation = %q, want only the second line", b)
 	}
 	all[0].Log(&telemetry.Record{})
 	if files.Dropped() != 1 {
@@ -292,7 +290,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, w := io.Pipe()
 			if took := logToStalledPipe(t, r, w); took != 0 {
-				t.Errorf("Log() blocked for Log waited for %v, want 0", took)
+				t.Errorf("Log() blocked for %v, want 0", took)
 			}
 		})
 	})
@@ -339,6 +337,6 @@ func TestLogDoesNotAllocate(t *testing.T) {
 		logs.Log(&rec) // grow the buffer to its final size
 	}
 	if n := testing.AllocsPerRun(100, func() { logs.Log(&rec) }); n > 0 {
-		t.Errorf("Log() allocates Log allocates %v times times, want 0", n)
+		t.Errorf("Log() allocates %v times, want 0", n)
 	}
 }

@@ -35,7 +35,7 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 		logs.Log(&r)
 	}
 	if d := s.Counts().Dropped; d == 0 {
-		t.Errorf("dropped none of nothing was dropped of %d entries, want some", n)
+		t.Errorf("dropped none of %d entries, want some", n)
 	}
 	close(c.unblockReads)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -131,7 +131,7 @@ func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
 				testutil.WaitFor(t, "the connections to close", func() bool { return connected.Load() == 0 })
 			}
 			if got := s.Counts(); got != (ServiceCounts{Sent: uint64(n)}) {
-				t.Errorf("Counts() = counts %+v, want %v sent", got, n)
+				t.Errorf("Counts() = %+v, want %v sent", got, n)
 			}
 		})
 	}
@@ -167,7 +167,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 					got, c.entryCount())
 			}
 			if !strings.Contains(out.String(), "too old") || !strings.Contains(out.String(), "lost=3") {
-				t.Errorf(`log = logged %s, want "too old" and lost=3`, out)
+				t.Errorf(`log = %s, want "too old" and lost=3`, out)
 			}
 		})
 	}

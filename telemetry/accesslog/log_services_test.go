@@ -42,7 +42,7 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	}
 	for _, id := range c.streamIDs {
 		if id.GetNode().GetId() != "waypoint~1" || !strings.HasSuffix(id.GetLogName(), "_envoy_accesslog") {
-			t.Errorf("identifier = identifier %v, want node waypoint~1 and an Envoy log name", id)
+			t.Errorf("identifier = %v, want node waypoint~1 and an Envoy log name", id)
 		}
 	}
 	e := c.httpEntries[0]
@@ -86,10 +86,10 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 		t.Errorf("upstream_peer is %v, %v", &peer, err)
 	}
 	if got := c.tcpEntries[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
-		t.Errorf("TCP properties = TCP: %v, want 11 bytes received and 22 sent", got)
+		t.Errorf("TCP properties = %v, want 11 bytes received and 22 sent", got)
 	}
 	if got := s.Counts(); got != (ServiceCounts{Sent: 2}) {
-		t.Errorf("Counts() = counts %+v, want 2 sent", got)
+		t.Errorf("Counts() = %+v, want 2 sent", got)
 	}
 }
 

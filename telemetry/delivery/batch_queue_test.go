@@ -107,7 +107,7 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				if n := strings.Count(log.String(),
 					"the queue is full because the collector is not keeping up"); n > 1 ||
 					(n > 0) != (c.want.dropped > 0) {
-					t.Errorf("log = log: %s, want one line about the full queue only if items are dropped", &log)
+					t.Errorf("log = %s, want one line about the full queue only if items are dropped", &log)
 				}
 			})
 		})

@@ -48,7 +48,7 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 	all := slices.Sorted(slices.Values(causeNames[:]))
 	for _, cause := range all {
 		if want[cause] == "" {
-			t.Errorf("cause %s: there is neither a fixture nor an example has neither a fixture nor an example", cause)
+			t.Errorf("cause %s has neither a fixture nor an example", cause)
 		}
 	}
 	if !slices.Equal(explained, all) {
@@ -98,8 +98,7 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 	}
 	for c := range exampleFailures() {
 		if _, ok := found[c.String()]; ok {
-			t.Errorf("cause %s: there is a fixture now, and the example can go has both a fixture and an example; "+
-				"delete the example", c)
+			t.Errorf("cause %s has both a fixture and an example; delete the example", c)
 		}
 	}
 	return all

@@ -159,7 +159,7 @@ func TestTextFixtures(t *testing.T) {
 		}
 	}
 	if cases < 20 {
-		t.Errorf("read only %d cases were read cases, want at least 20", cases)
+		t.Errorf("read %d cases, want at least 20", cases)
 	}
 }
 
@@ -277,10 +277,10 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	j := mustCompileJSON(t, istioDefaultJSONFormat, false)
 	buf, r := make([]byte, 0, 4096), sampleRecords["get"]
 	if n := testing.AllocsPerRun(100, func() { buf = f.Append(buf[:0], r) }); n != 0 {
-		t.Errorf("text format: got text: %v allocations allocations, want 0", n)
+		t.Errorf("text format: got %v allocations, want 0", n)
 	}
 	if n := testing.AllocsPerRun(100, func() { buf = j.Append(buf[:0], r) }); n != 0 {
-		t.Errorf("JSON format: got JSON: %v allocations allocations, want 0", n)
+		t.Errorf("JSON format: got %v allocations, want 0", n)
 	}
 }
 

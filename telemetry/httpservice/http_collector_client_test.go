@@ -119,7 +119,7 @@ func TestPostStopsRetrying(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if err := client.Post(ctx, "text/plain", nil); err == nil || !strings.Contains(err.Error(), "refused") {
-				t.Errorf("Post() = error %v, want a refused connection", err)
+				t.Errorf("Post() = %v, want a refused connection", err)
 			}
 		})
 	})

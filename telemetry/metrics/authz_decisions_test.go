@@ -32,7 +32,7 @@ waypoint_authz_decisions_total{policy="shop/no-admin",action="DENY",result="deni
 waypoint_authz_policies_overflow_total 0
 `
 	if got := renderDecisions(t, d); got != want {
-		t.Errorf("metrics:\ngot\n%s\nwant:\n%v", got, want)
+		t.Errorf("metrics:\n%s\nwant:\n%v", got, want)
 	}
 
 	// The series of a removed policy is exported until Prometheus has had time
@@ -41,16 +41,16 @@ waypoint_authz_policies_overflow_total 0
 	now = now.Add(unusedDecisionSeriesTTL)
 	if got := renderDecisions(t, d); strings.Contains(got, "none") ||
 		!strings.Contains(got, `enforcement="enforced"} 4`) {
-		t.Errorf("metrics:\ngot\n%s\nwant an enforced count of 4 and no series for \"none\"", got)
+		t.Errorf("metrics:\n%s\nwant an enforced count of 4 and no series for \"none\"", got)
 	}
 	releaseAgain()
 	now = now.Add(unusedDecisionSeriesTTL - time.Second)
 	if got := renderDecisions(t, d); !strings.Contains(got, "no-admin") {
-		t.Errorf("metrics:\ngot\n%s\nwant a series for no-admin", got)
+		t.Errorf("metrics:\n%s\nwant a series for no-admin", got)
 	}
 	now = now.Add(time.Second)
 	if got := renderDecisions(t, d); strings.Contains(got, "no-admin") {
-		t.Errorf("metrics:\ngot\n%s\nwant no series for no-admin", got)
+		t.Errorf("metrics:\n%s\nwant no series for no-admin", got)
 	}
 }
 
@@ -64,14 +64,14 @@ func TestDecisionSeriesCountIsLimited(t *testing.T) {
 	}
 	text := renderDecisions(t, d)
 	if n := strings.Count(text, "decisions_total{"); n != MaxDecisions+1 {
-		t.Errorf("got %d series series, want %v", n, MaxDecisions+1)
+		t.Errorf("got %d series, want %v", n, MaxDecisions+1)
 	}
 	for _, want := range []string{
 		`policy="other",action="DENY",result="denied",enforcement="enforced"} 100`,
 		"waypoint_authz_policies_overflow_total 100",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the metrics do not contain no %s", want)
+			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 ||
 		strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
-		t.Errorf("unsupported settings = reported %q, want five: three name conflicts, the broken value and the drop",
+		t.Errorf("unsupported settings = %q, want five: three name conflicts, the broken value and the drop",
 			unsupported)
 	}
 	for _, r := range []telemetry.Record{
@@ -61,21 +61,19 @@ func TestCustomMetricDefinitions(t *testing.T) {
 		}
 	}
 	if n := strings.Count(got, "istio_requests_total{"); n != 3 { // one series per response code
-		t.Errorf("got a definition's labels make %d series of istio_requests_total series of istio_requests_total, "+
-			"want 3", n)
+		t.Errorf("got %d series of istio_requests_total, want 3", n)
 	}
 
 	// Over the limit, so counted without labels.
 	r := telemetry.Record{Start: testStartTime, Path: "/b", ResponseCode: 503}
 	c.ObserveHTTP(&r)
 	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{} 1\n") {
-		t.Errorf("metrics lack istio_errors with a count of 1:\nwhat does not fit is lost:\n%s", got)
+		t.Errorf("metrics lack istio_errors with a count of 1:\n%s", got)
 	}
 	now = now.Add(time.Hour)
 	session := c.OpenTCP(&telemetry.Record{Start: now})
 	if got = renderMetrics(t, m); strings.Contains(got, "istio_errors{") {
-		t.Errorf("metrics:\na series is kept for ever, or a session counts before its end:\n%s\nwant no istio_errors "+
-			"series, neither an expired one nor one of an open session", got)
+		t.Errorf("metrics:\n%s\nwant no istio_errors series, neither an expired one nor one of an open session", got)
 	}
 	session.Close(&telemetry.Record{Start: now})
 	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{") {

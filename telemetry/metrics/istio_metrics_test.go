@@ -52,7 +52,7 @@ func mustCompileStatsFilter(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain
 	t.Helper()
 	ch, unsupported := m.Chain(c)
 	if len(unsupported) > 0 {
-		t.Fatalf("unsupported settings = not honoured: %q, want none", unsupported)
+		t.Fatalf("unsupported settings = %q, want none", unsupported)
 	}
 	return ch
 }
@@ -203,7 +203,7 @@ func TestEqualPeersShareASeries(t *testing.T) {
 	}
 	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 ||
 		!strings.Contains(got, "mutual_tls\"} 3\n") {
-		t.Errorf("metrics:\nnot one series with 3 requests:\n%s\nwant one series with 3 requests", got)
+		t.Errorf("metrics:\n%s\nwant one series with 3 requests", got)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestIdleSeriesExpire(t *testing.T) {
 		t.Error("the idle series is present, want it expired")
 	}
 	if !strings.Contains(got, `mutual_tls"} 12`) {
-		t.Errorf("metrics:\nthe used series has lost counts:\n%s\nwant a count of 12 in the used series", got)
+		t.Errorf("metrics:\n%s\nwant a count of 12 in the used series", got)
 	}
 	if !strings.Contains(got, "istio_tcp_connections_opened_total") {
 		t.Error("the series of an open connection expired, want it kept")
@@ -238,13 +238,13 @@ func TestIdleSeriesExpire(t *testing.T) {
 	conn.Close(&open)
 	now = now.Add(12 * time.Minute)
 	if got = renderMetrics(t, m); strings.Contains(got, "istio_requests_total") || strings.Contains(got, "istio_tcp") {
-		t.Errorf("metrics:\nidle series are still there:\n%s\nwant all idle series expired", got)
+		t.Errorf("metrics:\n%s\nwant all idle series expired", got)
 	}
 	now = now.Add(time.Minute)
 	kept.Start = now
 	c.ObserveHTTP(&kept)
 	if got = renderMetrics(t, m); !strings.Contains(got, `mutual_tls"} 1`) {
-		t.Errorf("an expired series did not restart at 1:\na series that comes back does not start anew:\n%s", got)
+		t.Errorf("an expired series did not restart at 1:\n%s", got)
 	}
 }
 
@@ -268,20 +268,19 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 		t.Errorf("%d series, want 3 and the overflow", n)
 	}
 	if !strings.Contains(got, `connection_security_policy="none"} 14`) {
-		t.Errorf("metrics:\nthe 14 other requests are not in the overflow series:\n%s\nwant 14 requests in the "+
-			"overflow series", got)
+		t.Errorf("metrics:\n%s\nwant 14 requests in the overflow series", got)
 	}
 	if !strings.Contains(got, "waypoint_telemetry_series_overflow_total 7\n") ||
 		!strings.Contains(got, "waypoint_telemetry_series 3\n") {
-		t.Errorf("metrics:\nthe overflow is not visible:\n%s\nwant 7 overflows and 3 series reported", got)
+		t.Errorf("metrics:\n%s\nwant 7 overflows and 3 series reported", got)
 	}
 	if n := strings.Count(log.String(), "\n"); n != 1 || !strings.Contains(log.String(), "label_sets=3") {
-		t.Errorf("log = not one line in the log: %q, want one line with label_sets=3", log.String())
+		t.Errorf("log = %q, want one line with label_sets=3", log.String())
 	}
 	card := m.Cardinality()
 	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 ||
 		card.Labels[0] != (LabelValues{"source_principal", 3}) || card.Labels[1].Values != 1 {
-		t.Errorf("Cardinality() = cardinality %+v, want 3 of 3 label sets, 7 refused, and source_principal first", card)
+		t.Errorf("Cardinality() = %+v, want 3 of 3 label sets, 7 refused, and source_principal first", card)
 	}
 }
 
@@ -318,10 +317,10 @@ func TestMetricOverrides(t *testing.T) {
 	want := `istio_requests_total{reporter="waypoint",source_workload="productpage-v1",source_canonical_service="productpage",source_canonical_revision="v1",source_workload_namespace="frontend",source_principal="spiffe://cluster.local/ns/frontend/sa/productpage",source_version="v1",source_cluster="c1",`
 	if !strings.Contains(got, want) ||
 		!strings.Contains(got, `connection_security_policy="mutual_tls",path="unknown",team="blue"} 2`) {
-		t.Errorf("metrics:\nlabels are not as configured:\n%s\nwant the configured labels", got)
+		t.Errorf("metrics:\n%s\nwant the configured labels", got)
 	}
 	if c.ReportingInterval() != 7*time.Second {
-		t.Errorf("ReportingInterval() = interval is %v, want 7s", c.ReportingInterval())
+		t.Errorf("ReportingInterval() = %v, want 7s", c.ReportingInterval())
 	}
 	all := strings.Join(unsupported, "\n")
 	for _, name := range []string{
@@ -332,8 +331,7 @@ func TestMetricOverrides(t *testing.T) {
 		}
 	}
 	if _, un := m.Chain(&stats.PluginConfig{}); len(un) != 1 || !strings.Contains(un[0], "reporter") {
-		t.Errorf("unsupported settings for another reporter = another reporter is reported as %q, want one about the "+
-			"reporter", un)
+		t.Errorf("unsupported settings for another reporter = %q, want one about the reporter", un)
 	}
 }
 
@@ -348,8 +346,7 @@ func TestSimilarConfigsAreNotMerged(t *testing.T) {
 		}).ObserveHTTP(&r)
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
-		t.Errorf("metrics:\nthe labels of one are on the other's requests:\n%s\nwant each config's labels only on "+
-			"its own requests", got)
+		t.Errorf("metrics:\n%s\nwant each config's labels only on its own requests", got)
 	}
 }
 
@@ -476,7 +473,7 @@ func TestLaterOverrideWins(t *testing.T) {
 		}})
 	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") ||
 		!strings.Contains(unsupported[0]+unsupported[1], "[le]") {
-		t.Errorf("unsupported settings = reported %q, want the labels __name__ and le", unsupported)
+		t.Errorf("unsupported settings = %q, want the labels __name__ and le", unsupported)
 	}
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
@@ -507,7 +504,7 @@ func TestCustomHistogramBuckets(t *testing.T) {
 	got := renderMetrics(t, m)
 	for _, want := range []string{`le="10"} 0`, `le="20"} 1`, `le="+Inf"} 1`, `le="1"} 0`} {
 		if !strings.Contains(got, want) {
-			t.Errorf("the metrics do not contain %s is missing", want)
+			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
 	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) ||
@@ -532,7 +529,7 @@ func TestLabelValuesAreEscaped(t *testing.T) {
 	}
 	for _, l := range families["istio_requests_total"].GetMetric()[0].GetLabel() {
 		if l.GetName() == "destination_service" && l.GetValue() != "a\"b\\c\nd\uFFFD}" {
-			t.Errorf("destination_service = the label is %q, want the value with invalid UTF-8 replaced", l.GetValue())
+			t.Errorf("destination_service = %q, want the value with invalid UTF-8 replaced", l.GetValue())
 		}
 	}
 }

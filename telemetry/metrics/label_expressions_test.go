@@ -43,8 +43,7 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 	_, sizes, _ := strings.Cut(got, "# TYPE istio_request_bytes histogram")
 	sizes, _, _ = strings.Cut(sizes, "# TYPE")
 	if sizes == "" || strings.Contains(sizes, ",app=") {
-		t.Errorf("size metric = a label of one metric is on another:\n%s, want it without another metric's label",
-			sizes)
+		t.Errorf("size metric = %s, want it without another metric's label", sizes)
 	}
 }
 
@@ -63,8 +62,7 @@ func TestMatchRestrictsOverride(t *testing.T) {
 	if all := strings.Join(unsupported, "\n"); len(unsupported) != 2 ||
 		!strings.Contains(all, "metrics[response_bytes].match") ||
 		!strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
-		t.Errorf("unsupported settings = reported %q, want the matches of response_bytes and request_bytes",
-			unsupported)
+		t.Errorf("unsupported settings = %q, want the matches of response_bytes and request_bytes", unsupported)
 	}
 	for _, r := range []telemetry.Record{
 		{Path: "/healthz", ResponseCode: 200}, {Path: "/a", ResponseCode: 200}, {Path: "/b", ResponseCode: 200},
@@ -102,7 +100,7 @@ func TestExpressionValuesAreSanitized(t *testing.T) {
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	if !strings.Contains(got, `,a="/?x",b="`+strings.Repeat("é", maxLabelValueBytes/2)+`"} 1`) {
-		t.Errorf("metrics:\nlabels are\n%s\nwant label a sanitized and label b truncated", got)
+		t.Errorf("metrics:\n%s\nwant label a sanitized and label b truncated", got)
 	}
 }
 

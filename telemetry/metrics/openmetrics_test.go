@@ -83,8 +83,7 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	kind, text = scrapeWithAccept(t, r.ProxyHandler(), "text/plain")
 	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") ||
 		strings.Contains(text, "EOF") {
-		t.Errorf("Content-Type = the text format is not as it was: %s, want the text format without exemplars or EOF",
-			kind)
+		t.Errorf("Content-Type = %s, want the text format without exemplars or EOF", kind)
 	}
 }
 
@@ -109,7 +108,7 @@ func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 		"# TYPE istio_agent_scrapes counter\nistio_agent_scrapes_total 1\n",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the metrics do not contain no %s", want)
+			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
 }
@@ -123,14 +122,14 @@ func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 		if declared, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			name, _, _ := strings.Cut(declared, " ")
 			if families[name] {
-				t.Errorf("family %s is there twice is declared twice, want once", name)
+				t.Errorf("family %s is declared twice, want once", name)
 			}
 			families[name] = true
 		}
 	}
 	if !strings.Contains(text,
 		"# TYPE istio_agent_go_memstats_alloc_bytes_total counter\nistio_agent_go_memstats_alloc_bytes_total ") {
-		t.Errorf("the metrics lack istio_agent_go_memstats_alloc_bytes_total:\nno bytes of memory in\n%s", text)
+		t.Errorf("the metrics lack istio_agent_go_memstats_alloc_bytes_total:\n%s", text)
 	}
 }
 
@@ -149,11 +148,11 @@ func TestExemplarsAreBounded(t *testing.T) {
 		}
 	}
 	if n := m.storedTraceExemplarCount.Load(); n != maxExemplars {
-		t.Errorf("stored %d exemplars exemplars, want %v", n, maxExemplars)
+		t.Errorf("stored %d exemplars, want %v", n, maxExemplars)
 	}
 	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)
 	if n := m.storedTraceExemplarCount.Load(); n != 0 {
-		t.Errorf("%d exemplars are left of series that are gone exemplars remain after their series expired, want 0", n)
+		t.Errorf("%d exemplars remain after their series expired, want 0", n)
 	}
 }

@@ -67,7 +67,7 @@ envoy_server_uptime{} 42
 		t.Errorf("JSON output = %s (error: %v), want one stat with the value 42", js.String(), err)
 	}
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
-		t.Errorf(`Lookup("server.uptime") = Lookup = %d, %v, want 42, true`, v, ok)
+		t.Errorf(`Lookup("server.uptime") = %d, %v, want 42, true`, v, ok)
 	}
 	s.Remove("cluster_name", "xds-grpc")
 	if _, ok := s.Lookup("cluster.xds-grpc.upstream_cx_active"); ok {
@@ -126,7 +126,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		"envoy_cluster_manager_cds_update_success{} 1", "waypoint_config_age_seconds 0",
 	} {
 		if !strings.Contains(proxy, want) {
-			t.Errorf("the proxy's metrics do not contain 15090 lacks %s", want)
+			t.Errorf("the proxy's metrics do not contain %s", want)
 		}
 	}
 	if strings.Contains(proxy, AgentPrefix) || strings.Contains(proxy, "# HELP istio_") {
@@ -138,7 +138,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 		"istio_agent_istiod_connection_failures 0", "istio_agent_scrapes_total 1", "istio_requests_total{",
 	} {
 		if !strings.Contains(merged, want) {
-			t.Errorf("the merged metrics do not contain 15020 lacks %s", want)
+			t.Errorf("the merged metrics do not contain %s", want)
 		}
 	}
 	if strings.Index(merged, "istio_agent_go_goroutines") > strings.Index(merged, "istio_requests_total") {
@@ -146,7 +146,7 @@ func TestProxyAndMergedHandlers(t *testing.T) {
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	if _, err := parser.TextToMetricFamilies(strings.NewReader(merged)); err != nil {
-		t.Errorf("parsing the merged metrics: not the Prometheus text format: %v", err)
+		t.Errorf("parsing the merged metrics: %v", err)
 	}
 }
 
@@ -170,6 +170,6 @@ func TestFailingCollectorIsIsolated(t *testing.T) {
 	}
 	if got := scrape(t, r.MergedHandler(),
 		"identity"); !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
-		t.Errorf("metrics:\nthe failure is not counted:\n%s\nwant one counted scrape failure", got)
+		t.Errorf("metrics:\n%s\nwant one counted scrape failure", got)
 	}
 }

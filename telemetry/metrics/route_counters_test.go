@@ -24,7 +24,7 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 		last = i
 	}
 	if i := durationBucketIndex(1 << 60); i != numDurationBuckets-1 {
-		t.Errorf("durationBucketIndex(1<<60) = a very long one is in bucket %d, want the last bucket", i)
+		t.Errorf("durationBucketIndex(1<<60) = %d, want the last bucket", i)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	})
 	got, since := r.Snapshot()
 	if time.Since(since) > time.Minute {
-		t.Errorf("Snapshot() start = since %v, want within the last minute", since)
+		t.Errorf("Snapshot() start = %v, want within the last minute", since)
 	}
 	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 0 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
 		"tcp } 1 0 0 0 [{0 1}]}]"
@@ -72,7 +72,7 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	}
 	request(200, 1)
 	if got, _ := r.Snapshot(); got != nil {
-		t.Errorf("Snapshot() after counting stopped = what was before is still there: %v, want nil", got)
+		t.Errorf("Snapshot() after counting stopped = %v, want nil", got)
 	}
 	for i := range 2 * maxCountedRoutes {
 		request(200, 1, func(x *telemetry.Record) { x.RouteName = fmt.Sprint(i) })

@@ -58,8 +58,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before),
 		megabytes(text.bytesWritten), megabytes(scraped-before))
 	if n := strings.Count(scrapeFirst4KiB(t, m), "\n"); n == 0 || len(m.seriesByLabels) != combinations {
-		t.Fatalf("got %d label sets are there label sets, want %v and a nonempty scrape",
-			len(m.seriesByLabels), combinations)
+		t.Fatalf("got %d label sets, want %v and a nonempty scrape", len(m.seriesByLabels), combinations)
 	}
 	if scraped-before > limit {
 		t.Errorf("memory grew by %d bytes, want at most %d", scraped-before, limit)

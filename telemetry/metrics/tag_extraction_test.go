@@ -44,6 +44,6 @@ envoy_tcp{authz_enforce_result="denied",tcp_prefix="rbac"} 1
 		t.Fatal(err)
 	}
 	if b.String() != want {
-		t.Errorf("metrics:\ngot\n%s\nwant:\n%v", b.String(), want)
+		t.Errorf("metrics:\n%s\nwant:\n%v", b.String(), want)
 	}
 }

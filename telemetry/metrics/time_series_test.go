@@ -101,8 +101,7 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	got := renderMetrics(t, m)
 	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) ||
 		!strings.Contains(got, `response_code="202"`) {
-		t.Errorf("metrics:\nno room was made:\n%s\nwant the series for 200 evicted, and those for 201 and 202 kept",
-			got)
+		t.Errorf("metrics:\n%s\nwant the series for 200 evicted, and those for 201 and 202 kept", got)
 	}
 }
 
@@ -147,7 +146,7 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 		t.Error("the replaced Service is still referenced, want it collected")
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, "} 8\n") {
-		t.Errorf("metrics:\nnot all are counted:\n%s\nwant a count of 8", got)
+		t.Errorf("metrics:\n%s\nwant a count of 8", got)
 	}
 }
 
@@ -199,7 +198,7 @@ func TestAddedLabelsAreSorted(t *testing.T) {
 	mustCompileStatsFilter(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
 	mustCompileStatsFilter(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)
 	if got := renderMetrics(t, m); !strings.Contains(got, `x="1",y="2"} 2`) {
-		t.Errorf("metrics:\nnot one series:\n%s\nwant one series with a count of 2", got)
+		t.Errorf("metrics:\n%s\nwant one series with a count of 2", got)
 	}
 }
 

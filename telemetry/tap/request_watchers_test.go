@@ -64,13 +64,13 @@ func TestFilterMatch(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := tc.filter.Match(tc.record); got != tc.want {
-				t.Errorf("Match() = match is %v, want %v", got, tc.want)
+				t.Errorf("Match() = %v, want %v", got, tc.want)
 			}
 		})
 	}
 	for _, status := range []string{"0xx", "refused", "99", "2x"} {
 		if err := (tap.Filter{Status: status}).Check(); err == nil {
-			t.Errorf("Check() with status status %s is taken succeeded, want an error", status)
+			t.Errorf("Check() with status %s succeeded, want an error", status)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestWatcherResourceUseIsBounded(t *testing.T) {
 			got, missed, sent, tap.PerSecond)
 	}
 	if path := (<-w.Requests).Path; len(path) != 512 {
-		t.Errorf("the watched path has a path of %d bytes bytes, want 512", len(path))
+		t.Errorf("the watched path has %d bytes, want 512", len(path))
 	}
 	for range tap.MaxWatchers - 1 {
 		if _, err := all.Watch(tap.Filter{}); err != nil {
@@ -126,6 +126,6 @@ func TestWatcherResourceUseIsBounded(t *testing.T) {
 		}
 	}
 	if _, err := all.Watch(tap.Filter{}); !errors.Is(err, tap.ErrTooMany) {
-		t.Errorf("Watch() over the limit = one too many: %v, want ErrTooMany", err)
+		t.Errorf("Watch() over the limit = %v, want ErrTooMany", err)
 	}
 }

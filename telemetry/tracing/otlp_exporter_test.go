@@ -36,7 +36,7 @@ func (p *partialSuccessCollector) Export(
 
 func (p *partialSuccessCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.String() != "/v1/traces?key=a%20b&c" {
-		p.t.Errorf("request URL = asked for %s, want %q", r.URL, "/v1/traces?key=a%20b&c")
+		p.t.Errorf("request URL = %s, want %q", r.URL, "/v1/traces?key=a%20b&c")
 	}
 	w.Header().Set("Content-Type", "application/x-protobuf")
 	b, err := proto.Marshal(oneSpanRejectedResponse)
@@ -80,7 +80,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 			}
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 9, Failed: 1}) {
-				t.Errorf("Counts() = counts %+v, want 9 sent and 1 failed", got)
+				t.Errorf("Counts() = %+v, want 9 sent and 1 failed", got)
 			}
 		})
 	}
@@ -250,12 +250,12 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 	}
 	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	if n := count(noon, 500); n != 500 {
-		t.Errorf("sampled %d of 500 requests of a quiet minute requests in a quiet minute, want all 500", n)
+		t.Errorf("sampled %d requests in a quiet minute, want all 500", n)
 	}
 	if n := count(noon.Add(59*time.Second), 1_000_000); n < 350 || n > 650 {
-		t.Errorf("sampled %d more of a busy one more requests in a busy minute, want 350 to 650", n)
+		t.Errorf("sampled %d more requests in a busy minute, want 350 to 650", n)
 	}
 	if n := count(noon.Add(time.Minute), 500); n != 500 {
-		t.Errorf("sampled %d of 500 requests of the next minute requests in the next minute, want all 500", n)
+		t.Errorf("sampled %d requests in the next minute, want all 500", n)
 	}
 }

@@ -59,7 +59,7 @@ func TestSamplingDecision(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, reason := tr.Decide(headerMap{}, low); got != low || reason != Sampled {
-		t.Errorf("Decide() without reason packing = without packing: %s %v, want %v Sampled", got, reason, low)
+		t.Errorf("Decide() without reason packing = %s %v, want %v Sampled", got, reason, low)
 	}
 	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`),
 		RequestIDConfig{UseForSampling: true})
@@ -67,7 +67,7 @@ func TestSamplingDecision(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, reason := tr.Decide(headerMap{}, WithReason(high, Sampled)); reason != NotTraced {
-		t.Errorf("Decide() without reason packing = an id that has no reason packed gives %v, want NotTraced", reason)
+		t.Errorf("Decide() without reason packing = %v, want NotTraced", reason)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestRequestIDsAreUniqueUUIDs(t *testing.T) {
 	for range 10000 {
 		s := NewRequestID()
 		if seen[s] || !form.MatchString(s) {
-			t.Fatalf("NewRequestID() = %q is no new UUID, want a new UUID", s)
+			t.Fatalf("NewRequestID() = %q, want a new UUID", s)
 		}
 		seen[s] = true
 	}
@@ -196,7 +196,7 @@ func TestB3FallsBackToW3C(t *testing.T) {
 	span.Inject(out)
 	if out["x-b3-traceid"] != "4bf92f3577b34da6a3ce929d0e0e4736" || out["x-b3-parentspanid"] != "00f067aa0ba902b7" ||
 		out["traceparent"] != "00-4bf92f3577b34da6a3ce929d0e0e4736-"+out["x-b3-spanid"]+"-01" || out["b3"] != "" {
-		t.Errorf("injected headers = injected %v, want the W3C trace continued in B3 and traceparent", out)
+		t.Errorf("injected headers = %v, want the W3C trace continued in B3 and traceparent", out)
 	}
 }
 
@@ -247,26 +247,25 @@ func TestTraceIDOptions(t *testing.T) {
 	shared := newTracer(t, p, config(`"shared_span_context":false`, `"shared_span_context":true`)).Start(in, Sampled)
 	out := headerMap{}
 	if shared.Inject(out); out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.spanContext.sharesSpanIDWithCaller {
-		t.Errorf("injected headers = shared span: %v, want the caller's span ID", out)
+		t.Errorf("injected headers = %v, want the caller's span ID", out)
 	}
 	narrow := newTracer(t, p, config(`"trace_id_128bit":true`, `"trace_id_128bit":false`)).Start(headerMap{}, NotTraced)
 	if out = (headerMap{}); len(narrow.TraceID()) != 16 {
-		t.Errorf("TraceID() = 64 bits: %s, want 16 digits", narrow.TraceID())
+		t.Errorf("TraceID() = %s, want 16 digits", narrow.TraceID())
 	}
 	if narrow.Inject(out); out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
-		t.Errorf("injected headers = 64 bits, not sampled: %v, want an unsampled span with the 64-bit trace ID", out)
+		t.Errorf("injected headers = %v, want an unsampled span with the 64-bit trace ID", out)
 	}
 	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
 		`"trace_id_128bit":true,"timestamp_trace_ids":true`)).Start(headerMap{}, NotTraced)
 	if ts := stamped.spanContext.traceIDHigh >> 32; ts < 1700000000 {
-		t.Errorf("timestamp in the trace ID = timestamp in the id: %d, want the current time", ts)
+		t.Errorf("timestamp in the trace ID = %d, want the current time", ts)
 	}
 	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
 		Sampled)
 	if out = (headerMap{}); len(out) == 0 {
 		if quiet.Inject(out); len(out) != 0 || !quiet.Sampled() {
-			t.Errorf("injected headers with no_context_propagation = no_context_propagation: %v, want none, and the "+
-				"span sampled", out)
+			t.Errorf("injected headers with no_context_propagation = %v, want none, and the span sampled", out)
 		}
 	}
 	// A 64-bit Zipkin ID in W3C format.
@@ -274,8 +273,7 @@ func TestTraceIDOptions(t *testing.T) {
 	otel := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)).Start(
 		headerMap{"traceparent": short}, Sampled)
 	if id := otel.TraceID(); id != "0000000000000000a2fb4a1d1a96d312" {
-		t.Errorf("TraceID() = the logs have %s for a trace that OpenTelemetry knows by 32 digits, want the ID padded "+
-			"to 32 digits", id)
+		t.Errorf("TraceID() = %s, want the ID padded to 32 digits", id)
 	}
 }
 
@@ -317,7 +315,7 @@ func FuzzExtract(f *testing.F) {
 				continue
 			}
 			if !in.parentSpan.isValid() {
-				t.Errorf("extracted parent = %+v is accepted, want a valid one", in.parentSpan)
+				t.Errorf("extracted parent = %+v, want a valid one", in.parentSpan)
 			}
 			b3, w3c := headerMap{}, headerMap{}
 			injectB3(b3, &in.parentSpan)

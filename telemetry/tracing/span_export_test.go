@@ -42,7 +42,7 @@ func TestZipkinExport(t *testing.T) {
 	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" ||
 		out["x-b3-sampled"] != "1" ||
 		len(out["x-b3-spanid"]) != 16 || out["x-b3-spanid"] == "a2fb4a1d1a96d312" || out["traceparent"] != "" {
-		t.Errorf("injected headers = injected %v, want only B3 headers for a new sampled child span", out)
+		t.Errorf("injected headers = %v, want only B3 headers for a new sampled child span", out)
 	}
 	span.Finish(sampleTelemetryRecord(), "reviews.default.svc.cluster.local:8000/*")
 	r := sampleTelemetryRecord()
@@ -59,12 +59,12 @@ func TestZipkinExport(t *testing.T) {
 	s := z.spans[0]
 	if s.TraceID.String() != "463ac35c9f6413ad48485a3953bb6124" || s.ID.String() != out["x-b3-spanid"] ||
 		s.ParentID.String() != "a2fb4a1d1a96d312" {
-		t.Errorf("trace, span and parent IDs = ids %v %v %v, want the injected ones", s.TraceID, s.ID, s.ParentID)
+		t.Errorf("trace, span and parent IDs = %v, %v, %v, want the injected ones", s.TraceID, s.ID, s.ParentID)
 	}
 	if s.Kind != model.Server || s.Name != "reviews.default.svc.cluster.local:8000/*" || s.Shared ||
 		s.Duration != 15*time.Millisecond ||
 		s.LocalEndpoint.ServiceName != "waypoint.default" || s.LocalEndpoint.IPv4.String() != "10.1.1.1" {
-		t.Errorf("span = span %+v %+v, want a 15ms server span of waypoint.default at 10.1.1.1", s, s.LocalEndpoint)
+		t.Errorf("span = %+v at %+v, want a 15ms server span of waypoint.default at 10.1.1.1", s, s.LocalEndpoint)
 	}
 	compareTags(t, s.Tags, wantSpanTags)
 	var events []string
@@ -73,19 +73,19 @@ func TestZipkinExport(t *testing.T) {
 		events = append(events, fmt.Sprint(name, " ", a.Timestamp.Sub(s.Timestamp).Round(time.Microsecond), " ", took))
 	}
 	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
-		t.Errorf("events = events %s, want %v", got, wantSpanTimingEvents)
+		t.Errorf("events = %s, want %v", got, wantSpanTimingEvents)
 	}
 	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" ||
 		s.TraceID.High == 0 {
-		t.Errorf("span of a failed request = root span of a failed request: %+v, want a root span with an error", s)
+		t.Errorf("span of a failed request = %+v, want a root span with an error", s)
 	}
 	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
 		q.Header.Get("Content-Type") != "application/json" {
-		t.Errorf("request = request to %s%s, %v, want JSON at zipkin.istio-system/api/v2/spans",
+		t.Errorf("request = %s%s with headers %v, want JSON at zipkin.istio-system/api/v2/spans",
 			q.Host, q.URL, q.Header)
 	}
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
-		t.Errorf("Counts() = counts %+v, want 2 sent", c)
+		t.Errorf("Counts() = %+v, want 2 sent", c)
 	}
 }
 
@@ -110,10 +110,10 @@ func TestZipkinExportUsesCollectorServiceConfig(t *testing.T) {
 		got[q.Host+q.URL.String()] = q.Header.Get("X-Token")
 	}
 	if v, ok := got["zipkin.example.com/custom?x=1"]; !ok || v != "w-1" {
-		t.Errorf("requests = requests %v, want one to zipkin.example.com/custom?x=1 with w-1", got)
+		t.Errorf("requests = %v, want one to zipkin.example.com/custom?x=1 with w-1", got)
 	}
 	if _, ok := got["zipkin.istio-system.svc.cluster.local:9411/api/v2/spans"]; !ok {
-		t.Errorf("requests = requests %v, want one to the default Zipkin address", got)
+		t.Errorf("requests = %v, want one to the default Zipkin address", got)
 	}
 }
 
@@ -127,7 +127,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	t.Helper()
 	if req == nil || len(req.ResourceSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans) != 1 ||
 		len(req.ResourceSpans[0].ScopeSpans[0].Spans) != 2 {
-		t.Fatalf("request = request %v, want one resource and one scope with two spans", req)
+		t.Fatalf("request = %v, want one resource and one scope with two spans", req)
 	}
 	res := map[string]string{}
 	for _, a := range req.ResourceSpans[0].Resource.Attributes {
@@ -135,7 +135,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	}
 	if res["service.name"] != "waypoint.default" || res["team"] != "blue" || res["tier"] != "gold" ||
 		res["telemetry.sdk.language"] != "go" {
-		t.Errorf("resource = resource %v, want waypoint.default with team, tier and the SDK language", res)
+		t.Errorf("resource = %v, want waypoint.default with team, tier and the SDK language", res)
 	}
 	s := req.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if got := fmt.Sprintf("00-%x-%x-01", s.TraceId, s.SpanId); got != out["traceparent"] {
@@ -144,7 +144,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	if s.Kind != tracepb.Span_SPAN_KIND_SERVER || s.Name != "op" ||
 		fmt.Sprintf("%x", s.ParentSpanId) != "00f067aa0ba902b7" || s.TraceState != "a=1" ||
 		s.EndTimeUnixNano-s.StartTimeUnixNano != 15e6 || s.Status.GetCode() != tracepb.Status_STATUS_CODE_UNSET {
-		t.Errorf(`span = span %v, want the 15ms server span "op" with the caller's parent and trace state`, s)
+		t.Errorf(`span = %v, want the 15ms server span "op" with the caller's parent and trace state`, s)
 	}
 	tags := map[string]string{}
 	for _, a := range s.Attributes {
@@ -158,16 +158,16 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 		at, took := time.Duration(e.TimeUnixNano-s.StartTimeUnixNano),
 			time.Duration(e.Attributes[0].Value.GetIntValue())*time.Microsecond
 		if len(e.Attributes) != 1 || e.Attributes[0].Key != "duration_us" {
-			t.Errorf("event = event %v, want only the attribute duration_us", e)
+			t.Errorf("event = %v, want only the attribute duration_us", e)
 		}
 		events = append(events, fmt.Sprint(e.Name, " ", at.Round(time.Microsecond), " ", took))
 	}
 	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
-		t.Errorf("events = events %s, want %v", got, wantSpanTimingEvents)
+		t.Errorf("events = %s, want %v", got, wantSpanTimingEvents)
 	}
 	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
 		len(bad.ParentSpanId) != 0 {
-		t.Errorf("span of a failed request = root span of a failed request: %v, want a root span with an error", bad)
+		t.Errorf("span of a failed request = %v, want a root span with an error", bad)
 	}
 }
 
@@ -180,7 +180,7 @@ func emitChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	span.Inject(out)
 	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") || out["tracestate"] != "a=1" ||
 		span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
-		t.Errorf("injected headers = injected %v, want the caller's trace ID and trace state", out)
+		t.Errorf("injected headers = %v, want the caller's trace ID and trace state", out)
 	}
 	span.Finish(sampleTelemetryRecord(), "op")
 	failed := sampleTelemetryRecord()
@@ -236,12 +236,12 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	out := emitChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
-		t.Fatalf("Counts() = counts %+v, want 2 sent", c)
+		t.Fatalf("Counts() = %+v, want 2 sent", c)
 	}
 	md := <-recv.requestMetadata
 	if a := md.Get(":authority"); len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" ||
 		len(md.Get("x-key")) != 1 {
-		t.Errorf("metadata = metadata %v, want the collector's authority and x-key", md)
+		t.Errorf("metadata = %v, want the collector's authority and x-key", md)
 	}
 	checkOTLPRequest(t, <-recv.requests, out)
 }
@@ -270,7 +270,7 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 	out := emitChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
-		t.Fatalf("Counts() = counts %+v, want 2 sent", c)
+		t.Fatalf("Counts() = %+v, want 2 sent", c)
 	}
 	checkOTLPRequest(t, <-got, out)
 }
@@ -332,6 +332,6 @@ func TestRejectedSpansAreCounted(t *testing.T) {
 	giveUp()
 	closing.Wait()
 	if c := p.Counts(); c != (Counts{Failed: 1}) {
-		t.Errorf("Counts() = counts %+v, want 1 failed", c)
+		t.Errorf("Counts() = %+v, want 1 failed", c)
 	}
 }

@@ -75,7 +75,7 @@ func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	}
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
-		t.Fatalf("Counts() = counts %+v, want 2 sent", c)
+		t.Fatalf("Counts() = %+v, want 2 sent", c)
 	}
 	spans := (<-recv.requests).ResourceSpans[0].ScopeSpans[0].Spans
 	if spans[0].Name != "to alice" || spans[1].Name != "to b\uFFFDb" {

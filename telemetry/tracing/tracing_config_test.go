@@ -26,7 +26,7 @@ func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	span.Inject(out)
 	span.Finish(sampleTelemetryRecord(), "op")
 	if len(out) != 1 || span.TraceID() != "" || p.Counts() != (Counts{}) {
-		t.Errorf("headers = headers %v, want them unchanged, without a trace or a span", out)
+		t.Errorf("headers = %v, want them unchanged, without a trace or a span", out)
 	}
 	var none *Tracer
 	if got, r := none.Decide(headerMap{}, testRequestID); got != testRequestID || r != NotTraced {
@@ -107,7 +107,7 @@ func TestExportersAreShared(t *testing.T) {
 	testutil.WaitFor(t, "the unused exporter to stop", func() bool { runtime.GC(); return exporters() == 0 })
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 1}) {
-		t.Errorf("Counts() = counts %+v, want 1 sent", c)
+		t.Errorf("Counts() = %+v, want 1 sent", c)
 	}
 }
 

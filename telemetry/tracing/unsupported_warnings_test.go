@@ -23,7 +23,7 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
 	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
 		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.Take()) != want {
-		t.Errorf("the log lacks the line no line %s", want)
+		t.Errorf("the log lacks the line %s", want)
 	}
 
 	datadog := parseTracingConfig(t,

@@ -42,8 +42,7 @@ func TestClustersEndpoint(t *testing.T) {
 
 	all := parseProtoJSON(t, w.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
 	if len(all.GetClusterStatuses()) != len(w.clusters.All()) {
-		t.Errorf("GET /clusters lists %d clusters clusters, want %v",
-			len(all.GetClusterStatuses()), len(w.clusters.All()))
+		t.Errorf("GET /clusters lists %d clusters, want %v", len(all.GetClusterStatuses()), len(w.clusters.All()))
 	}
 	for _, c := range all.GetClusterStatuses() {
 		if c.GetName() != "inbound-vip|5000|http|helloworld.default.svc.cluster.local" {
@@ -52,7 +51,7 @@ func TestClustersEndpoint(t *testing.T) {
 		h := c.GetHostStatuses()[0]
 		internal := h.GetAddress().GetEnvoyInternalAddress()
 		if internal.GetServerListenerName() != "connect_originate" || internal.GetEndpointId() != "10.244.0.2:5000" {
-			t.Errorf("host address = address %v, want 10.244.0.2:5000 through connect_originate", h.GetAddress())
+			t.Errorf("host address = %v, want 10.244.0.2:5000 through connect_originate", h.GetAddress())
 		}
 		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 ||
 			!c.GetAddedViaApi() {
@@ -63,7 +62,7 @@ func TestClustersEndpoint(t *testing.T) {
 			stats[st.GetName()] = st.GetValue()
 		}
 		if stats["cx_total"] != 2 || stats["rq_active"] != 1 || stats["rq_success"] != 3 {
-			t.Errorf("host stats = stats %v, want cx_total 2, rq_active 1 and rq_success 3", stats)
+			t.Errorf("host stats = %v, want cx_total 2, rq_active 1 and rq_success 3", stats)
 		}
 		return
 	}
@@ -79,12 +78,11 @@ func TestLoggingEndpoint(t *testing.T) {
 	golden.Check(t, "testdata/logging-changed.txt",
 		w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
 	if level.Level() != -4 {
-		t.Errorf("level with one logger at debug = with one logger at debug the level is %v, want DEBUG", level.Level())
+		t.Errorf("level with one logger at debug = %v, want DEBUG", level.Level())
 	}
 	w.expectStatus(http.StatusOK, http.MethodPost, "/logging?level=critical")
 	if level.Level() != 12 {
-		t.Errorf("level with all loggers at critical = with all loggers at critical the level is %v, want 12",
-			level.Level())
+		t.Errorf("level with all loggers at critical = %v, want 12", level.Level())
 	}
 	if got := w.expectStatus(http.StatusOK, http.MethodPost,
 		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
@@ -100,8 +98,7 @@ func TestLoggingEndpoint(t *testing.T) {
 		}
 	}
 	if got := w.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
-		t.Errorf("level of rbac after a rejected request = a request that was refused changed rbac to %s, want "+
-			"critical", got)
+		t.Errorf("level of rbac after a rejected request = %s, want critical", got)
 	}
 }
 
@@ -114,7 +111,7 @@ func TestInfoEndpoints(t *testing.T) {
 	}
 	var script struct{ State string }
 	if err := json.Unmarshal([]byte(w.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
-		t.Errorf("state in /server_info = state %q, %v, want LIVE", script.State, err)
+		t.Errorf("state in /server_info = %q, %v, want LIVE", script.State, err)
 	}
 
 	certs := parseProtoJSON(t, w.getAdminBody("/certs"), &adminv3.Certificates{})
@@ -182,7 +179,7 @@ func TestBugReportEndpoints(t *testing.T) {
 		"stats/prometheus", "runtime",
 	} {
 		if w.getAdminBody("/"+path) == "" {
-			t.Errorf("GET /%s is empty returned an empty body", path)
+			t.Errorf("GET /%s returned an empty body", path)
 		}
 	}
 	if got := w.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {

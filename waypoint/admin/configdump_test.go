@@ -69,7 +69,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		"ListenersConfigDump",
 		"RoutesConfigDump", "ScopedRoutesConfigDump", "SecretsConfigDump"}
 	if got := slices.Sorted(maps.Keys(sections)); !slices.Equal(got, wantSections) {
-		t.Errorf("dump sections = sections %v, want %v", got, wantSections)
+		t.Errorf("dump sections = %v, want %v", got, wantSections)
 	}
 
 	echoed := func(url, name string, a *anypb.Any) {
@@ -103,7 +103,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 
 	endpoints := decodeDumpSection(t, sections, &adminv3.EndpointsConfigDump{})
 	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(w.sentResources[xdsclient.TypeEndpoint]) {
-		t.Errorf("the dump has %d endpoint configs endpoint configs, want all that were sent", n)
+		t.Errorf("the dump has %d endpoint configs, want all that were sent", n)
 	}
 
 	names := 0
@@ -112,8 +112,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		case rejectedListenerName:
 			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") ||
 				l.GetErrorState().GetFailedConfiguration() == nil {
-				t.Errorf("dump of the rejected listener = the rejected listener is dumped as %v, want only an error "+
-					"state with its config", l)
+				t.Errorf("dump of the rejected listener = %v, want only an error state with its config", l)
 			}
 		case "odd": // istioctl also drops the unknown content
 			if l.GetActiveState() == nil {
@@ -125,7 +124,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		}
 	}
 	if names != len(w.sentResources[xdsclient.TypeListener])-2 {
-		t.Errorf("the dump has %d listeners listeners, want two fewer than were sent", names)
+		t.Errorf("the dump has %d listeners, want two fewer than were sent", names)
 	}
 	for _, want := range []string{
 		`"@type": "type.googleapis.com/example.not.Linked"`, `"undecoded_bytes": 8`, `"undecoded_sha256": "`,
@@ -138,7 +137,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	boot := decodeDumpSection(t, sections, &adminv3.BootstrapConfigDump{})
 	if boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetAdmin().GetAddress().GetSocketAddress().GetAddress() != "127.0.0.1" {
-		t.Errorf("bootstrap = bootstrap %v, want node %v and the admin address 127.0.0.1", boot, nodeID)
+		t.Errorf("bootstrap = %v, want node %v and the admin address 127.0.0.1", boot, nodeID)
 	}
 }
 
@@ -200,7 +199,7 @@ func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
 		}
 	}
 	if found["default"] == 0 || found["inbound-vip|5000|http|helloworld.default.svc.cluster.local"] != 1 {
-		t.Errorf(`static routes = static routes %v, want "default" and one for helloworld`, found)
+		t.Errorf(`static routes = %v, want "default" and one for helloworld`, found)
 	}
 }
 
@@ -212,7 +211,7 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	}
 	sections := parseConfigDump(t, body)
 	if len(sections) != 1 {
-		t.Errorf("sections = the mask fits secrets alone: %v, want only the secrets", sections)
+		t.Errorf("sections = %v, want only the secrets", sections)
 	}
 	secrets := decodeDumpSection(t, sections, &adminv3.SecretsConfigDump{})
 	got := map[string]*tlsv3.Secret{}
@@ -225,14 +224,14 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	}
 	if c := got["default"].GetTlsCertificate(); string(c.GetPrivateKey().GetInlineBytes()) != redactedText ||
 		!strings.HasPrefix(string(c.GetCertificateChain().GetInlineBytes()), "-----BEGIN CERTIFICATE") {
-		t.Errorf("secret default = default: %v, want its chain and a redacted key", got["default"])
+		t.Errorf("secret default = %v, want its chain and a redacted key", got["default"])
 	}
 	if got["ROOTCA"].GetValidationContext().GetTrustedCa().GetInlineBytes() == nil {
-		t.Errorf("secret ROOTCA = ROOTCA: %v, want its trusted CA inline", got["ROOTCA"])
+		t.Errorf("secret ROOTCA = %v, want its trusted CA inline", got["ROOTCA"])
 	}
 	if warm := secrets.GetDynamicWarmingSecrets(); len(warm) != 1 || warm[0].GetName() != "kubernetes://never" ||
 		warm[0].GetVersionInfo() != "uninitialized" {
-		t.Errorf("warming secrets = warming: %v, want only kubernetes://never, uninitialized", warm)
+		t.Errorf("warming secrets = %v, want only kubernetes://never, uninitialized", warm)
 	}
 }
 
@@ -256,7 +255,7 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 	if boot := decodeDumpSection(t, parseConfigDump(t, w.getAdminBody("/config_dump?mask=bootstrap.node.id")),
 		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
-		t.Errorf("masked bootstrap = trimmed bootstrap: %v, want only the node ID", boot)
+		t.Errorf("masked bootstrap = %v, want only the node ID", boot)
 	}
 
 	one := w.getAdminBody(

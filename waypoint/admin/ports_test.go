@@ -269,14 +269,13 @@ func TestListenAddresses(t *testing.T) {
 	src := w.adminDataSources()
 	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil ||
 		!strings.Contains(err.Error(), "loopback") {
-		t.Errorf("Listen() on 0.0.0.0 = the admin port may be bound to all addresses: %v, want an error that "+
-			"requires loopback", err)
+		t.Errorf("Listen() on 0.0.0.0 = %v, want an error that requires loopback", err)
 	}
 	src = w.adminDataSources()
 	taken := New(src, Options{StatusAddr: w.adminServer.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
 	var op *net.OpError
 	if err := taken.Run(t.Context()); !errors.As(err, &op) || !strings.Contains(err.Error(), "status port") {
-		t.Errorf("Run() on an address in use = an address in use: %v, want an error that names the status port", err)
+		t.Errorf("Run() on an address in use = %v, want an error that names the status port", err)
 	}
 	src = w.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})

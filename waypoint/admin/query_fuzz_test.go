@@ -68,17 +68,17 @@ func FuzzQueries(f *testing.F) {
 			return
 		}
 		if _, named := m["version_info"]; !named && c.GetVersionInfo() != "" {
-			t.Errorf("mask mask %v leaves version_info kept version_info, want it cleared", m)
+			t.Errorf("mask %v kept version_info, want it cleared", m)
 		}
 		if inner, named := m["cluster"]; !named && c.GetCluster() != nil {
-			t.Errorf("mask mask %v leaves the cluster kept the cluster, want it cleared", m)
+			t.Errorf("mask %v kept the cluster, want it cleared", m)
 		} else if named && len(inner) > 0 {
 			var left clusterv3.Cluster
 			if err := c.GetCluster().UnmarshalTo(&left); err != nil {
 				t.Fatal(err)
 			}
 			if _, named := inner["name"]; !named && left.GetName() != "" {
-				t.Errorf("mask mask %v leaves the cluster's name kept the cluster's name, want it cleared", m)
+				t.Errorf("mask %v kept the cluster's name, want it cleared", m)
 			}
 		}
 	})

@@ -70,7 +70,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 			}
 		}
 		if !proto.Equal(original, before) {
-			t.Errorf("%s: the resource itself was changed: redaction modified the original resource, want a copy", name)
+			t.Errorf("%s: redaction modified the original resource, want a copy", name)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 				}),
 			} {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
-					t.Fatalf("the test message for %s has no secret to hide contains no secret", fd.FullName())
+					t.Fatalf("the test message for %s contains no secret", fd.FullName())
 				}
 				// JSON encodes bytes as base64.
 				if got := redactResource(a).GetValue(); bytes.Contains(got, hidden) ||
@@ -55,7 +55,7 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 		return true
 	})
 	if tried < 10 {
-		t.Errorf("found only %d sensitive fields are linked sensitive fields, want at least 10", tried)
+		t.Errorf("found %d sensitive fields, want at least 10", tried)
 	}
 }
 

@@ -44,7 +44,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
 		if strings.Contains(r.Setting, "statsInclusion") {
-			t.Errorf("stats inclusion is unexpectedly reported as unsupported: reported: %+v", r)
+			t.Errorf("stats inclusion is unexpectedly reported as unsupported: %+v", r)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 	w := newTestEnv(t)
 	if got := w.getAdminBody("/stats"); strings.Contains(got, "upstream_rq_total") ||
 		strings.Contains(got, "downstream_cx_active") {
-		t.Errorf("GET /stats includes stats that no pattern selects:\nnot asked for:\n%s", got)
+		t.Errorf("GET /stats includes stats that no pattern selects:\n%s", got)
 	}
 	src := w.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
@@ -90,7 +90,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		}
 	}
 	if n := strings.Count(text.String(), "upstream_rq_total"); n != 1 {
-		t.Errorf("got upstream_rq_total for %d clusters, and one was asked for clusters, want 1", n)
+		t.Errorf("got upstream_rq_total for %d clusters, want 1", n)
 	}
 	named := map[string]bool{}
 	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {

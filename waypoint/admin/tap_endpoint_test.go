@@ -45,7 +45,7 @@ func TestTapWatcherLimit(t *testing.T) {
 		}
 		status, stop := watch()
 		if leave = append(leave, stop); status != http.StatusTooManyRequests {
-			t.Errorf("status for a watcher over the limit = one more than there is room for gets %d, want 429", status)
+			t.Errorf("status for a watcher over the limit = %d, want 429", status)
 		}
 		for _, f := range leave {
 			f()

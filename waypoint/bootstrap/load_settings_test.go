@@ -157,7 +157,7 @@ func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	}
 	for name := range proxyConfigFieldSupport {
 		if !known[name] {
-			t.Errorf("%s is no field of ProxyConfig is not a field of ProxyConfig", name)
+			t.Errorf("%s is not a field of ProxyConfig", name)
 		}
 	}
 }

@@ -207,17 +207,16 @@ func TestMaxPendingRequests(t *testing.T) {
 	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 		nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
 		c.Stats.RequestOverflows.Load() != 1 {
-		t.Errorf("second pending AcquireStream() = a second one that waits: %v, want a counted "+
-			"ErrCircuitBreakerOverflow", err)
+		t.Errorf("second pending AcquireStream() = %v, want a counted ErrCircuitBreakerOverflow", err)
 	}
 	gone := errors.New("the client has gone")
 	cancel(gone)
 	if err := <-waiting; !errors.Is(err, gone) {
-		t.Errorf("pending AcquireStream() = the one that waited: %v, want %v", err, gone)
+		t.Errorf("pending AcquireStream() = %v, want %v", err, gone)
 	}
 	l.Release()
 	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
-		t.Errorf("ConnectionsActive = %d connections are left, want 0", n)
+		t.Errorf("ConnectionsActive = %d, want 0", n)
 	}
 }
 

@@ -66,12 +66,11 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}},
 		func(f *fakeKubernetesNode, h *Host) {
 			if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
-				f.t.Errorf("Connect() to an unsupported endpoint = an endpoint that cannot be honoured is dialled: "+
-					"%v, want %v", err, invalid.ConfigErr)
+				f.t.Errorf("Connect() to an unsupported endpoint = %v, want %v", err, invalid.ConfigErr)
 			}
 			if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
 				f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
-				f.t.Errorf("cluster Connect() = or picked: %v, want a counted ErrNoHealthyHost", err)
+				f.t.Errorf("cluster Connect() = %v, want a counted ErrNoHealthyHost", err)
 			}
 		})
 }
@@ -199,7 +198,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 				f.t.Fatalf("lease() = %v with %d in flight, want one counted request", err, h.InFlightCount())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("lease() over max_requests = beyond max_requests: %v, want ErrCircuitBreakerOverflow", err)
+				f.t.Errorf("lease() over max_requests = %v, want ErrCircuitBreakerOverflow", err)
 			}
 			if got := sendRequestAndReleaseStream(&l, "/"); got != "1" {
 				f.t.Errorf(`response = %q, want "1"`, got)
@@ -211,11 +210,11 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(0, true)
 		if _, err := lease(f, time.Second); err == nil || h.InFlightCount() != 0 || !h.Ejected() {
-			f.t.Errorf("lease() to a refusing host = refused: %v, %d active, ejected %v, want an error, none active "+
-				"and an ejection", err, h.InFlightCount(), h.Ejected())
+			f.t.Errorf("lease() to a refusing host = %v with %d active and ejected = %v, want an error, 0 and true",
+				err, h.InFlightCount(), h.Ejected())
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
-			f.t.Errorf("lease() without endpoints = without endpoints: %v, want ErrNoHealthyHost", err)
+			f.t.Errorf("lease() without endpoints = %v, want ErrNoHealthyHost", err)
 		}
 	})
 	// A caller whose timeout is shorter than the handshake triggers one
@@ -224,14 +223,13 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
 			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlightCount() != 0 || h.Ejected() {
-				f.t.Errorf("lease() with a short timeout = in a hurry: %v, %d active, ejected %v, want an error, "+
-					"none active and no ejection", err, h.InFlightCount(), h.Ejected())
+				f.t.Errorf("lease() with a short timeout = %v with %d active and ejected = %v, want an error, 0 and "+
+					"false", err, h.InFlightCount(), h.Ejected())
 			}
 		}
 		time.Sleep(time.Second)
 		if n := h.Stats.ConnectTotal.Load(); n != 1 || h.preconnecting.Load() || h.Ejected() {
-			f.t.Errorf("ConnectTotal = %d connections were made ahead, want one finished preconnect and the host not "+
-				"ejected", n)
+			f.t.Errorf("ConnectTotal = %d, want one finished preconnect and the host not ejected", n)
 		}
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
@@ -248,8 +246,8 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		time.AfterFunc(time.Millisecond, cancel)
 		_, err := f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
 		if time.Sleep(time.Second); err == nil || h.Ejected() || h.Stats.ConnectTotal.Load() != 0 {
-			f.t.Errorf("canceled AcquireUpstreamStream() = given up: %v, ejected %v, %d connections, want an error, "+
-				"no ejection and no connection", err, h.Ejected(), h.Stats.ConnectTotal.Load())
+			f.t.Errorf("canceled AcquireUpstreamStream() = %v with ejected = %v and %d connections, want an error, "+
+				"false and 0", err, h.Ejected(), h.Stats.ConnectTotal.Load())
 		}
 	})
 }
@@ -335,7 +333,7 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 		defer cancel()
 		_, err := h.AcquireStream(ctx, message.HTTP11, nil)
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
-			f.t.Errorf("error after the timeout = when its time is over: %v, want a ConnectError with TimedOut", err)
+			f.t.Errorf("error after the timeout = %v, want a ConnectError with TimedOut", err)
 		}
 	})
 }
@@ -406,8 +404,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 	for c.TryBeginRetry() {
 	}
 	if n := c.Stats.RetriesActive.Load(); n != 100 {
-		t.Errorf("RetriesActive with 60 active and 40 pending requests = %d retries for 60 requests and 40 that "+
-			"wait, want 100", n)
+		t.Errorf("RetriesActive with 60 active and 40 pending requests = %d, want 100", n)
 	}
 }
 

@@ -47,7 +47,7 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 	if got := c.ConnPoolKeyForTCP(netip.AddrPort{},
 		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
 		got.ExpectedServerNames[0] != "db.example.com" {
-		t.Errorf("TLS options of a TCP session = a TCP session: %+v, want db.example.com as SNI and expected name", got)
+		t.Errorf("TLS options of a TCP session = %+v, want db.example.com as SNI and expected name", got)
 	}
 	if _, plain := newSingleCluster(t,
 		&compiled.Cluster{}); plain.ConnPoolKeyForRequest(&message.Head{Authority: "a"},

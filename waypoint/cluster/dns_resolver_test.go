@@ -107,8 +107,7 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 			t.Errorf("truncated = %v: Lookup() = %v for %v, %v, want 192.0.2.1 for 7s", truncate, addrs, ttl, err)
 		}
 		if _, ttl, err := r.Lookup(t.Context(), "ip4", "short.example."); err == nil || ttl != 0 {
-			t.Errorf("Lookup() of an unknown name = TTL a name that nobody has: for %v, %v, want 0 and an error",
-				ttl, err)
+			t.Errorf("Lookup() of an unknown name = TTL %v, %v, want 0 and an error", ttl, err)
 		}
 	}
 }
@@ -143,7 +142,7 @@ func (c connDroppingARecordQueries) Write(b []byte) (int, error) {
 func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	r := startDNSServer(t, false)
 	if _, _, err := NewResolver(r).Lookup(t.Context(), "ip", "nobody.example."); !isNameNotFound(err) {
-		t.Errorf("Lookup() of an unknown name = a name that nobody has: %v, want not found", err)
+		t.Errorf("Lookup() of an unknown name = %v, want not found", err)
 	}
 	dial := r.Dial
 	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -156,8 +155,7 @@ func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if _, _, err := NewResolver(r).Lookup(ctx, "ip", "nobody.example."); err == nil || isNameNotFound(err) {
-		t.Errorf("Lookup() without an IPv4 response = without an answer for IPv4: %v, want an error other than not "+
-			"found", err)
+		t.Errorf("Lookup() without an IPv4 response = %v, want an error other than not found", err)
 	}
 }
 
@@ -218,7 +216,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 		}
 	}
 	if got := dial("does not"); got != "192.0.2.1:80" {
-		t.Errorf("dial() without respect_dns_ttl = without respect_dns_ttl: %s, want 192.0.2.1:80", got)
+		t.Errorf("dial() without respect_dns_ttl = %s, want 192.0.2.1:80", got)
 	}
 }
 

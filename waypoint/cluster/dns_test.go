@@ -106,7 +106,7 @@ func TestDNSCacheEviction(t *testing.T) {
 			hosts[n].BeginRequest()
 		}
 		if e, ok := errors.AsType[*DNSNameError](use(5)); !ok || !e.IsDNSCacheOverflow {
-			t.Errorf("error with every cached host busy = when all have requests: %v, want a DNS cache overflow", e)
+			t.Errorf("error with every cached host busy = %v, want a DNS cache overflow", e)
 		}
 		hosts[1].EndRequest()
 		hosts[4].EndRequest()

@@ -126,8 +126,7 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 		}
 	}
 	if n := z.lookupCount("a.example.com"); n != 2 { // one for each port
-		t.Errorf("the name was looked up a name was looked up %d times while its answer held times within its TTL, "+
-			"want 2", n)
+		t.Errorf("the name was looked up %d times within its TTL, want 2", n)
 	}
 	if n := z.lookupCount("example.org"); n != 0 {
 		t.Error("a name outside of the wildcard was looked up")
@@ -155,20 +154,20 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 		}
 		z.setAddrs("a.example.com", "198.51.100.9")
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
-			t.Errorf("dial() after the TTL = after its TTL: %s, want 198.51.100.9:80", got)
+			t.Errorf("dial() after the TTL = %s, want 198.51.100.9:80", got)
 		}
 		z.mu.Lock()
 		delete(z.addrsByName, "a.example.com")
 		z.mu.Unlock()
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
-			t.Errorf("dial() during a DNS failure = when the server fails: %s, want the cached 198.51.100.9:80", got)
+			t.Errorf("dial() during a DNS failure = %s, want the cached 198.51.100.9:80", got)
 		}
 		if got := dial("b.example.com"); got != "nowhere" {
 			t.Errorf(`dial(b.example.com) = %q, want "nowhere"`, got)
 		}
 		z.setAddrs("b.example.com", "198.51.100.5")
 		if got := dial("b.example.com"); got != "198.51.100.5:80" {
-			t.Errorf("dial() of a newly added name = a name that has come: %s, want 198.51.100.5:80", got)
+			t.Errorf("dial() of a newly added name = %s, want 198.51.100.5:80", got)
 		}
 	})
 }
@@ -190,13 +189,13 @@ func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 		}
 	}
 	if n := len(c.snapshot.Load().dnsCache.entries); n > 3 {
-		t.Errorf("the cache has %d names are remembered names, want at most 3", n)
+		t.Errorf("the cache has %d names, want at most 3", n)
 	}
 	if h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); h != busy || err != nil {
-		t.Errorf("PickHost() for the name in use = %v, the name in use has gone: %v, want the cached host", h, err)
+		t.Errorf("PickHost() for the name in use = %v, %v, want the cached host", h, err)
 	}
 	if _, err := c.PickHost(&PickContext{DynamicDNSHost: "b.example.com"}); err != nil {
-		t.Errorf("PickHost() for a real name failed: a real name is locked out: %v", err)
+		t.Errorf("PickHost() for a real name failed: %v", err)
 	}
 }
 
@@ -218,7 +217,7 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 		var ne *DNSNameError
 		if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
 			!ne.IsDNSCacheOverflow {
-			t.Errorf("third PickHost() = the third one: %v, want a DNS cache overflow", err)
+			t.Errorf("third PickHost() = %v, want a DNS cache overflow", err)
 		}
 		close(z.unblockLookups)
 		for range 2 {
@@ -227,7 +226,7 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 			}
 		}
 		if z.lookupCount("a.example.com") != 1 {
-			t.Errorf("got %d look-ups lookups, want 1", z.lookupCount("a.example.com"))
+			t.Errorf("got %d lookups, want 1", z.lookupCount("a.example.com"))
 		}
 	})
 }

@@ -41,7 +41,7 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {
-			t.Errorf("got %d look-ups for nobody lookups for an unused cluster, want 0", n)
+			t.Errorf("got %d lookups for an unused cluster, want 0", n)
 		}
 		pick("192.0.2.2:9191")
 

@@ -31,7 +31,7 @@ func TestConnectionsAreReused(t *testing.T) {
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
 					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isUpToDate() {
-					f.t.Errorf("request request %d: %+v on %+v, want connection 1, new = %v, without TLS",
+					f.t.Errorf("request %d: lease = %+v on %+v, want connection 1, new = %v, without TLS",
 						i, l, l.ConnTelemetry, fresh)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
@@ -197,8 +197,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
 					!busy.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
-					f.t.Errorf(`response of the request in flight = the request that was under way: %s, want "1" on `+
-						"a still valid connection", got)
+					f.t.Errorf(`response of the request in flight = %s, want "1" on a still valid connection`, got)
 				}
 				if c.kept {
 					f.checkConnectionStates(h, "open", "open")
@@ -216,7 +215,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 					f.checkRequestUsesConn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
 					time.Sleep(time.Minute)
 					if n := h.Stats.ConnectActive.Load(); n != 1 {
-						f.t.Errorf("got %d connections of HTTP/2 HTTP/2 connections, want 1", n)
+						f.t.Errorf("got %d HTTP/2 connections, want 1", n)
 					}
 				})
 		})
@@ -288,8 +287,7 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				old := pick()
 				gen := old.CurrentConnSettingsVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
-					f.t.Errorf("%s: a push that changes nothing forgets the host: an identical push replaced or "+
-						"closed the host, want it kept", kind)
+					f.t.Errorf("%s: an identical push replaced or closed the host, want it kept", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
@@ -320,7 +318,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
 			})
 			if f.manager.PruneRemovedClusters(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
-				f.t.Errorf(`clusters after pruning = clusters %v, want only "other" with one host`, f.manager.All())
+				f.t.Errorf(`clusters after pruning = %v, want only "other" with one host`, f.manager.All())
 			}
 		},
 	} {
@@ -343,8 +341,7 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
 			if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
 				f.manager.TunnelConnCount() != 0 {
-				f.t.Errorf("AcquireStream() on a removed host = a connection of HTTP/2 that nobody would close: %v, "+
-					"want an error and no tunnel connection", err)
+				f.t.Errorf("AcquireStream() on a removed host = %v, want an error and no tunnel connection", err)
 			}
 		})
 }
@@ -428,8 +425,7 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			f.checkConnectionStates(h, "closed at 0s", "open")
 			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
 				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("AcquireStream() with the only connection busy = when the only one is busy: %v, want "+
-					"ErrCircuitBreakerOverflow", err)
+				f.t.Errorf("AcquireStream() with the only connection busy = %v, want ErrCircuitBreakerOverflow", err)
 			}
 			busy.Release()
 		})

@@ -190,7 +190,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				}
 				served, slow := generateLoad(c, 30*time.Second, 10*time.Millisecond, "/")
 				if slow > 3000/200 {
-					t.Errorf("%d of 3000 requests are slow of 3000 requests were slow, want at most 15", slow)
+					t.Errorf("%d of 3000 requests were slow, want at most 15", slow)
 				}
 				for _, h := range hosts {
 					if n := served[h] + int(p.dialCounts[h.EndpointKey].Load()); n > 10 {
@@ -200,8 +200,7 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				}
 				generateLoad(c, 10*time.Second, 10*time.Millisecond, "/")
 				if served, slow = generateLoad(c, 5*time.Second, 5*time.Millisecond, "/"); slow > 0 {
-					t.Errorf("%d requests are slow when all are well requests were slow with all hosts healthy, want 0",
-						slow)
+					t.Errorf("%d requests were slow with all hosts healthy, want 0", slow)
 				}
 				for _, h := range hosts {
 					if served[h] < 150 {
@@ -229,8 +228,7 @@ func TestPendingDialMovesToAnotherHost(t *testing.T) {
 			}
 		}
 		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("20 requests with one of four endpoints alive took 20 requests with one of four endpoints "+
-				"alive: %v, want at most 5s", took)
+			t.Errorf("20 requests with one of four endpoints alive took %v, want at most 5s", took)
 		}
 	})
 }
@@ -261,7 +259,7 @@ func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 						if i := slices.IndexFunc(c.Hosts(), func(h *Host) bool {
 							return h.Liveness() != Responsive
 						}); i >= 0 {
-							t.Fatalf("a slow host taken for silent: %v, want it responsive", c.Hosts()[i].Liveness())
+							t.Fatalf("a slow host %v, want it responsive", c.Hosts()[i].Liveness())
 						}
 					}
 				}
@@ -311,8 +309,7 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if got := measurePickDistribution(t, c, 1000); len(got) != 4 {
-			t.Errorf("picks two seconds after the outage = after two seconds requests go to %v, want all four hosts",
-				got)
+			t.Errorf("picks two seconds after the outage = %v, want all four hosts", got)
 		}
 	})
 }

@@ -95,7 +95,7 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 	}
 	// Picked only if both choices select it.
 	if s := measurePickDistribution(t, c, 4000); !approxEqual(s[busy.EndpointKey], 0.25) {
-		t.Errorf("share of the busy host = the busy one gets %.2f, want 0.25", s[busy.EndpointKey])
+		t.Errorf("share of the busy host = %.2f, want 0.25", s[busy.EndpointKey])
 	}
 }
 
@@ -107,20 +107,20 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 		},
 	})
 	if s := measurePickDistribution(t, c, 100); s["10.0.0.1:80"] < 0.999 {
-		t.Errorf("shares = an unhealthy endpoint was picked: %v, want only the healthy endpoint", s)
+		t.Errorf("shares = %v, want only the healthy endpoint", s)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 	})
 	if _, err := c.PickHost(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
-		t.Errorf("PickHost() with panic threshold 0 = panic threshold 0: %v, want ErrNoHealthyHost", err)
+		t.Errorf("PickHost() with panic threshold 0 = %v, want ErrNoHealthyHost", err)
 	}
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)},
 		LB:        compiled.LBConfig{PanicThreshold: 50},
 	})
 	if _, err := c.PickHost(&PickContext{}); err != nil {
-		t.Errorf("PickHost() with panic threshold 50 failed: panic threshold 50: %v", err)
+		t.Errorf("PickHost() with panic threshold 50 failed: %v", err)
 	}
 	// Half of priority 0 is healthy, so it keeps 1.4 × 0.5 of the traffic and
 	// the rest goes to priority 1.
@@ -129,7 +129,7 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
 	if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
 		!approxEqual(s["10.0.1.1:80"], 0.3) {
-		t.Errorf("shares = spill-over: %v, want 0.7 and 0.3 by priority", s)
+		t.Errorf("shares = %v, want 0.7 and 0.3 by priority", s)
 	}
 }
 
@@ -151,8 +151,7 @@ func TestRetrySkipsPreviouslyTriedHosts(t *testing.T) {
 		}
 	}
 	if same > 60 { // the probability is 2^-6
-		t.Errorf("the previous host was picked the host of the attempt before was picked again %d times of 1000 "+
-			"times in 1000 retries, want at most 60", same)
+		t.Errorf("the previous host was picked %d times in 1000 retries, want at most 60", same)
 	}
 }
 
@@ -298,7 +297,7 @@ func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250,
 		100*int64(limit)); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Errorf("timed out with only %d requests have a stream requests on a stream", placed.Load())
+			t.Errorf("timed out with %d requests on a stream", placed.Load())
 			break
 		}
 	}

@@ -183,8 +183,7 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		defer cancel()
 		_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{})
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
-			f.t.Errorf("error for a caller with a short deadline = one who cannot wait: %v, want a ConnectError with "+
-				"TimedOut", err)
+			f.t.Errorf("error for a caller with a short deadline = %v, want a ConnectError with TimedOut", err)
 		}
 		time.Sleep(time.Second)
 		f.checkHBONEConnCounts(0, 0, 0)
@@ -225,8 +224,8 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			if p.pingConnGroup("other") || p.allConnsUnresponsiveToPing("other") || p.pingConnGroup(key) ||
 				p.pingConnGroup(key) ||
 				len(p.connsAwaitingPingAck) != 1 {
-				f.t.Errorf("a group is reported unresponsive too early or silent before it was waited for; %d are "+
-					"asked connections await a ping, want none and 1", len(p.connsAwaitingPingAck))
+				f.t.Errorf("a group is reported unresponsive too early or %d connections await a ping, want none and 1",
+					len(p.connsAwaitingPingAck))
 			}
 			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsUnresponsiveToPing(key) {
 				f.t.Error("the group is unresponsive in less than a second, want a full second")

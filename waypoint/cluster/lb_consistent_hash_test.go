@@ -146,7 +146,7 @@ func TestHashRingLookup(t *testing.T) {
 		}
 	}
 	if got := maglevTableSize(10); got != 11 {
-		t.Errorf("maglevTableSize(10) = a table of %d places, want 11", got)
+		t.Errorf("maglevTableSize(10) = %d, want 11", got)
 	}
 }
 
@@ -176,13 +176,13 @@ func TestLocalityWeights(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
-		t.Errorf("shares with half of locality b down = half of b is down: %v, want 0.7/1.7 for b", s)
+		t.Errorf("shares with half of locality b down = %v, want 0.7/1.7 for b", s)
 	}
 	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
-		t.Errorf("shares without locality weights = no weights: %v, want 0.5 for the first host", s)
+		t.Errorf("shares without locality weights = %v, want 0.5 for the first host", s)
 	}
 }

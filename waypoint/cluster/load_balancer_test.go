@@ -187,12 +187,12 @@ func TestLocalityTrafficShares(t *testing.T) {
 		got += fmt.Sprintf("%s %.0f/24, ", p.host.EndpointKey, p.fraction*24)
 	}
 	if got != "10.0.0.1:80 1/24, 10.0.0.2:80 3/24, 10.0.0.3:80 8/24, 10.0.0.5:80 12/24, " {
-		t.Errorf("table weights = in a table: %s, want 1, 3, 8 and 12 of 24", got)
+		t.Errorf("table weights = %s, want 1, 3, 8 and 12 of 24", got)
 	}
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
 		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
-		t.Errorf("shares = by turns: %v, want them to follow the locality weights", s)
+		t.Errorf("shares = %v, want them to follow the locality weights", s)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	}
 	r := newHashRing(six, 12)
 	if got := places(len(r), func(i int) *Host { return r.hostFor(0, i) }); got != "420531135240" {
-		t.Errorf("ring order = a ring: %s, want 420531135240", got)
+		t.Errorf("ring order = %s, want 420531135240", got)
 	}
 	if first := xxhash.Sum64String("127.0.0.1:90_0"); !slices.Contains(r, ringEntry{first, six[0].host}) {
 		t.Error("the first host's first point is missing")
@@ -314,7 +314,7 @@ func TestEjectionLifecycle(t *testing.T) {
 		// Results of requests already in flight.
 		reportOutcomes(a, OutcomeServerError, OutcomeGatewayError, OutcomeConnectFailed)
 		if d := out(a); d != 30*time.Second || measurePickDistribution(t, c, 200)[a.EndpointKey] == 0 {
-			t.Errorf("ejection lasted it is out for %v, want 30s and then traffic again", d)
+			t.Errorf("ejection lasted %v, want 30s and then traffic again", d)
 		}
 		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
 			t.Error("failures before the ejection were counted again, want a fresh count")
@@ -328,7 +328,7 @@ func TestEjectionLifecycle(t *testing.T) {
 			lasts = append(lasts, out(a))
 		}
 		if got := fmt.Sprint(lasts); got != "[1m0s 1m10s 1m10s 1m0s 30s]" {
-			t.Errorf("ejection times = ejections last %s, want [1m0s 1m10s 1m10s 1m0s 30s]", got)
+			t.Errorf("ejection times = %s, want [1m0s 1m10s 1m10s 1m0s 30s]", got)
 		}
 		fail(a)
 		m.Update(fourHostConfig(nil))

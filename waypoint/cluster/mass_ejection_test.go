@@ -55,8 +55,7 @@ func TestPriorityHealthUpdatesShortlyAfterMassEjection(t *testing.T) {
 			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 		}
 		if n := c.snapshot.Load().priorityLevels[0].healthyHostCount; n != 2000 {
-			t.Errorf("healthy hosts right after the ejections = levels were made anew for fifty of 2,000: %d, want "+
-				"2000 until the next rebuild", n)
+			t.Errorf("healthy hosts right after the ejections = %d, want 2000 until the next rebuild", n)
 		}
 		time.Sleep(priorityLevelRebuildDelay)
 		synctest.Wait()

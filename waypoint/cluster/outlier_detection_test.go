@@ -112,10 +112,10 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 				h := c.Hosts()[0]
 				reportOutcomes(h, tt.outcomes...)
 				if h.Ejected() != tt.want {
-					t.Errorf("Ejected() = ejected: %v, want %v", h.Ejected(), tt.want)
+					t.Errorf("Ejected() = %v, want %v", h.Ejected(), tt.want)
 				}
 				if s := measurePickDistribution(t, c, 200)[h.EndpointKey]; (s == 0) != tt.want {
-					t.Errorf("share of picks = picked: %.2f, want zero = %v", s, tt.want)
+					t.Errorf("share of picks = %.2f, want zero = %v", s, tt.want)
 				}
 			})
 		})
@@ -172,7 +172,7 @@ func TestEjectionTimeGrows(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if got := ejectedFor(); got > 41*time.Second {
-			t.Errorf("ejection time after a healthy minute = after a good minute: %v, want at most 41s", got)
+			t.Errorf("ejection time after a healthy minute = %v, want at most 41s", got)
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestMaxEjectionPercent(t *testing.T) {
 			}
 		}
 		if n != 2 || c.Stats.Ejections.Load() != 2 || c.Stats.EjectionsOverflow.Load() != 2 {
-			t.Errorf("ejected %d of four ejected, at most half may be of four hosts, want 2", n)
+			t.Errorf("ejected %d of four hosts, want 2", n)
 		}
 	})
 }

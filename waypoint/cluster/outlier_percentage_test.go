@@ -63,11 +63,10 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			if c.Hosts()[0].Ejected() {
-				t.Errorf("%s: it never comes back: the host is still ejected, want it returned", tt.name)
+				t.Errorf("%s: the host is still ejected, want it returned", tt.name)
 			}
 			if c.outlierCheckPending.Load() {
-				t.Errorf("%s: hosts without requests are looked at: an outlier check is pending without requests, "+
-					"want none", tt.name)
+				t.Errorf("%s: an outlier check is pending without requests, want none", tt.name)
 			}
 		})
 	}

@@ -168,8 +168,7 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if took := w.advanceUntilLivenessState(Unreachable); took != livenessTickInterval {
-				t.Errorf("unreachable after after the rounds had rested: silent after %v following an idle period, "+
-					"want %v", took, livenessTickInterval)
+				t.Errorf("unreachable after %v following an idle period, want %v", took, livenessTickInterval)
 			}
 		})
 	}
@@ -195,7 +194,7 @@ func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 		w.manager.livenessChecker.mu.Unlock()
 		time.Sleep(time.Second)
 		if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s 12.25s 15.25s" {
-			t.Errorf("dial times = dialled at %s, want 0s 1.25s 12.25s 15.25s", dialed)
+			t.Errorf("dial times = %s, want 0s 1.25s 12.25s 15.25s", dialed)
 		}
 	})
 }
@@ -208,7 +207,7 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
-			t.Errorf("first Connect() = at first: %v, want ErrHostUnreachable", err)
+			t.Errorf("first Connect() = %v, want ErrHostUnreachable", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
 			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
@@ -216,11 +215,11 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 				took, w.slowDialThresholdTicks.Load(), 6*livenessTicksPerSecond)
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
-			t.Errorf("second Connect() failed: then: %v", err)
+			t.Errorf("second Connect() failed: %v", err)
 		}
 		w.healthyHost.BeginRequest()
 		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
-			t.Errorf("threshold a minute later = a minute later: patience for %d rounds ticks, want %v",
+			t.Errorf("threshold a minute later = %d ticks, want %v",
 				w.slowDialThresholdTicks.Load(), 3*livenessTicksPerSecond)
 		}
 	})
@@ -277,8 +276,7 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 			w.setDialResult(time.Hour, nil)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 			if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s" {
-				t.Fatalf(`dial times = dialled at %s: no probe is under way, want "0s 1.25s" with a probe in progress`,
-					dialed)
+				t.Fatalf(`dial times = %s, want "0s 1.25s" with a probe in progress`, dialed)
 			}
 			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
 				t.Error("TryBeginTCPSession() did not admit exactly one session, want one")
@@ -401,7 +399,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 			}
 		}
 		if got := fmt.Sprint(took); got != "[1.25s 2s 4s 5s 5s]" {
-			t.Errorf("times until unresponsive = mute after %s, want [1.25s 2s 4s 5s 5s]", got)
+			t.Errorf("times until unresponsive = %s, want [1.25s 2s 4s 5s 5s]", got)
 		}
 	})
 }
@@ -426,15 +424,15 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 			return at
 		}
 		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
-			f.t.Errorf("ping times = asked at %s, want [500ms 7s 24.5s 1m17s 2m18.5s]", got)
+			f.t.Errorf("ping times = %s, want [500ms 7s 24.5s 1m17s 2m18.5s]", got)
 		}
 		h.RecordResponseForLivenessCheck()
 		if got := pingTimes(2 * time.Minute); got != nil {
-			f.t.Errorf("ping times with no request pending = when all is answered: asked at %s, want none", got)
+			f.t.Errorf("ping times with no request pending = %s, want none", got)
 		}
 		h.BeginRequest()
 		if got := fmt.Sprint(pingTimes(10 * time.Second)); got != "[5m0.5s 5m7s]" {
-			f.t.Errorf("ping times for the next request = for the next one: asked at %s, want [5m0.5s 5m7s]", got)
+			f.t.Errorf("ping times for the next request = %s, want [5m0.5s 5m7s]", got)
 		}
 	})
 }

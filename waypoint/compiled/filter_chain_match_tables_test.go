@@ -29,7 +29,7 @@ func TestAddressTableLookup(t *testing.T) {
 		}
 	}
 	if m := r.Lookup(netip.MustParseAddr("192.0.2.1")); m != nil {
-		t.Errorf("Lookup() of an unknown address = nobody has it: %+v, want nil", m)
+		t.Errorf("Lookup() of an unknown address = %+v, want nil", m)
 	}
 	var none *AddressTable
 	if none.Lookup(netip.MustParseAddr("10.0.0.1")) != nil {

@@ -123,7 +123,7 @@ func TestGeneratedLargeConfigCompiles(t *testing.T) {
 			len(p.Clusters), rep.FailClosedResources)
 	}
 	if m := chainsByName(p); len(m) != 300 {
-		t.Errorf("compiled %d chains chains, want 300", len(m))
+		t.Errorf("compiled %d chains, want 300", len(m))
 	}
 }
 

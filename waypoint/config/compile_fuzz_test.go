@@ -158,12 +158,10 @@ func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {
 						continue
 					}
 					if ch.ConfigErr != nil && (ch.TCP != nil || ch.HTTP != nil && ch.HTTP.Routes != nil) {
-						t.Errorf("chain chain %q is refused and could serve has a ConfigErr and can serve, want it "+
-							"to fail closed", ch.Name)
+						t.Errorf("chain %q has a ConfigErr and can serve, want it to fail closed", ch.Name)
 					}
 					if ch.ConfigErr == nil && ch.TCP == nil && ch.HTTP == nil {
-						t.Errorf("chain chain %q neither serves nor refuses has neither a ConfigErr nor a proxy, "+
-							"want one", ch.Name)
+						t.Errorf("chain %q has neither a ConfigErr nor a proxy, want one", ch.Name)
 					}
 				}
 			}

@@ -124,8 +124,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
 			}
 			if now.Version != before.Version+1 || dumpConfig(before) != was {
-				t.Errorf("%s: the Program before has changed, or has the same version: the previous config changed "+
-					"or the version did not advance by one", push.desc)
+				t.Errorf("%s: the previous config changed or the version did not advance by one", push.desc)
 			}
 			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
 				t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
@@ -205,10 +204,10 @@ func TestCompilerListsResourcesToSubscribeTo(t *testing.T) {
 	c := New(fakeOptions())
 	c.Compile(loadSampleResources(t))
 	if n := c.EDSNames(); len(n) != 5 {
-		t.Errorf("EDSNames() = EDS names %v, want five", n)
+		t.Errorf("EDSNames() = %v, want five", n)
 	}
 	if n := c.SecretNames(); !slices.Equal(n, []SecretRef{{"ROOTCA", false}, {"default", false}}) {
-		t.Errorf("SecretNames() = secrets %v, want ROOTCA and default", n)
+		t.Errorf("SecretNames() = %v, want ROOTCA and default", n)
 	}
 	if len(c.ECDSNames())+len(c.RDSNames()) != 0 {
 		t.Error("the compiler subscribes to ECDS or RDS names, want none for the sample")

@@ -18,10 +18,10 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 		}
 	}
 	for _, n := range rep.Notes {
-		t.Errorf("unexpected warning about note: %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about %s: %s", n.ResourceKindAndName, n.Text)
 	}
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
-		t.Fatalf("listeners = listeners: %+v, want only connect_terminate, with TLS", p.Listeners)
+		t.Fatalf("listeners = %+v, want only connect_terminate, with TLS", p.Listeners)
 	}
 	t.Logf("%d honoured, %d inert", rep.FieldCountBySupportLevel[xdsfields.Supported],
 		rep.FieldCountBySupportLevel[xdsfields.IgnoredWithoutEffect])

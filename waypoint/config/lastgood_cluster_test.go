@@ -27,7 +27,7 @@ func requireLastGoodVersionInUse(t *testing.T, r *UnsupportedConfigReport) Unapp
 	t.Helper()
 	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion ||
 		r.UnappliedResources[0].Reason == "" {
-		t.Fatalf("unapplied resources = behind: %+v, want one that serves its last good version, with a reason",
+		t.Fatalf("unapplied resources = %+v, want one that serves its last good version, with a reason",
 			r.UnappliedResources)
 	}
 	return r.UnappliedResources[0]
@@ -108,8 +108,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		return b.ServesLastGoodVersion
 	}) ||
 		p.Clusters[helloworldClusterName] == held {
-		t.Errorf("unapplied resources after the secret arrived = the secret has come: %+v, want the new cluster "+
-			"applied", report.UnappliedResources)
+		t.Errorf("unapplied resources after the secret arrived = %+v, want the new cluster applied",
+			report.UnappliedResources)
 	}
 }
 
@@ -173,13 +173,11 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	}
 	p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {"connect_originate"}})
 	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
-		t.Errorf("trusted roots before the secret arrived = before the secret is there, the tunnel needs %v, want "+
-			"the old ones", got)
+		t.Errorf("trusted roots before the secret arrived = %v, want the old ones", got)
 	}
 	available = true
 	if p = c.CompileIncrementally(res, ChangedResourceNames{}); !slices.Equal(trusts(p), []string{"new-root"}) {
-		t.Errorf("trusted roots after the secret arrived = the secret has come, and the tunnel needs %v, want "+
-			"[new-root]", trusts(p))
+		t.Errorf("trusted roots after the secret arrived = %v, want [new-root]", trusts(p))
 	}
 }
 
@@ -239,14 +237,14 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		}
 		setClientCertificate(t, res, "missing")
 		if got := firstEndpointTLSSecretNames(push()); got != nil {
-			t.Errorf("secrets in use right after the push = at once: %v, want none", got)
+			t.Errorf("secrets in use right after the push = %v, want none", got)
 		}
 		wait := time.Until(c.NextWarmingDeadline())
 		time.Sleep(wait / 2)
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
 		if time.Sleep(wait / 2); !c.NextWarmingDeadline().Equal(time.Now()) {
-			t.Errorf("the warming deadline is in the wait ends in %v, want it now", time.Until(c.NextWarmingDeadline()))
+			t.Errorf("the warming deadline is in %v, want it now", time.Until(c.NextWarmingDeadline()))
 		}
 		if p := c.CompileIncrementally(res,
 			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||

@@ -50,7 +50,7 @@ func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.Htt
 		}
 	})
 	if !found {
-		p.t.Fatalf("the listener has no HTTP filter chain there is no chain %s for HTTP", chain)
+		p.t.Fatalf("the listener has no HTTP filter chain %s", chain)
 	}
 }
 
@@ -189,8 +189,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion ||
 					!b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
-					t.Errorf("unapplied resources = the report has %+v, want the chain reported to istiod and "+
-						"failing closed", b)
+					t.Errorf("unapplied resources = %+v, want the chain reported to istiod and failing closed", b)
 				}
 			}
 			if chains[other].HTTP.ServerName != "new" {
@@ -199,8 +198,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			p.resources = loadSampleResources(t)
 			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
-				t.Errorf("unapplied resources after the revert = it is taken back, and still %+v, want none",
-					report.UnappliedResources)
+				t.Errorf("unapplied resources after the revert = %+v, want none", report.UnappliedResources)
 			}
 		})
 	}
@@ -284,7 +282,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			if len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].ServesLastGoodVersion != (x.equivalent != nil) ||
 				!report.UnappliedResources[0].ShouldReportToIstiod {
-				t.Errorf("unapplied resources = the report has %+v, want one reported to istiod, with last good = %v",
+				t.Errorf("unapplied resources = %+v, want one reported to istiod, with last good = %v",
 					report.UnappliedResources, x.equivalent != nil)
 			}
 			if x.equivalent == nil {
@@ -317,14 +315,13 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
 				len(report.UnappliedResources) != 1 ||
 				report.UnappliedResources[0].ServesLastGoodVersion {
-				t.Errorf("unapplied resources of a new replica = a new replica serves it: %+v, want one that fails "+
-					"closed", report.UnappliedResources)
+				t.Errorf("unapplied resources of a new replica = %+v, want one that fails closed",
+					report.UnappliedResources)
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 				len(report.UnappliedResources) > 0 {
-				t.Errorf("unapplied resources after the revert = the mistake is taken back, and still %+v, want none",
-					report.UnappliedResources)
+				t.Errorf("unapplied resources after the revert = %+v, want none", report.UnappliedResources)
 			}
 		})
 	}
@@ -348,8 +345,7 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	})
 	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
 		func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) {
-		t.Errorf("unapplied resources after the deletion = it is still there: %+v, want no last good version",
-			report.UnappliedResources)
+		t.Errorf("unapplied resources after the deletion = %+v, want no last good version", report.UnappliedResources)
 	}
 	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {

@@ -85,8 +85,7 @@ func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
 		if (http || network) && line.SupportLevel == xdsfields.FailClosed {
-			t.Errorf("%s is built in by now: replace its line by one per field is built in; replace its line with "+
-				"one line per field", name)
+			t.Errorf("%s is built in; replace its line with one line per field", name)
 		}
 	}
 }

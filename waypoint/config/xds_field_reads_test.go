@@ -45,8 +45,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 			if fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path,
 				'.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+
 				1:])); fd.Message() == nil {
-				t.Errorf("%s: is no message, and has no fields to look at is not a message, so it has no fields to "+
-					"check", path)
+				t.Errorf("%s is not a message, so it has no fields to check", path)
 			}
 			continue
 		}

@@ -97,7 +97,7 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
 			if !strings.Contains(strings.Join(b.lines, ""), "msg=new") {
-				t.Errorf("the new cause %+v waits behind what is old was not logged, want it logged at once", kind)
+				t.Errorf("the new cause %+v was not logged, want it logged at once", kind)
 			}
 			b.lines = nil
 		}
@@ -118,10 +118,10 @@ func TestLineRateIsLimited(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(b.lines); n < 60 || n > repeatedEventLineBurst+newCauseLineBurst+60*2*linesPerSecond {
-			t.Errorf("logged %d lines in a minute lines in a minute, want at least 60 and within the rate limit", n)
+			t.Errorf("logged %d lines in a minute, want at least 60 and within the rate limit", n)
 		}
 		if n := len(l.counters); n > maxEventKeys+50 {
-			t.Errorf("the log tracks %d kinds are remembered keys, want about %v at most", n, maxEventKeys)
+			t.Errorf("the log tracks %d keys, want about %v at most", n, maxEventKeys)
 		}
 	})
 }
@@ -137,7 +137,7 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 		}
 		recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {
-			t.Errorf("the log tracks %d kinds reasons, want %v", n, maxReasonsPerCause+2)
+			t.Errorf("the log tracks %d reasons, want %v", n, maxReasonsPerCause+2)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()

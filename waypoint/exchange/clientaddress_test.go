@@ -105,7 +105,7 @@ func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
 	e.req.Method = "CONNECT"
 	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
-		t.Errorf("client address = the client is %v, want the connection's", e.rec.DownstreamRemote)
+		t.Errorf("client address = %v, want the connection's", e.rec.DownstreamRemote)
 	}
 }
 

@@ -462,7 +462,7 @@ func (d *testScriptRunner) close() {
 	assertAllGaugesAreZero(d.t, &c.Stats)
 	assertAllGaugesAreZero(d.t, &copied.Stats)
 	if n := d.memoryBudget.HeldBytes(); n != 0 {
-		d.t.Errorf("%d bytes are still counted when all is over bytes are held at the end of the test, want 0", n)
+		d.t.Errorf("%d bytes are held at the end of the test, want 0", n)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

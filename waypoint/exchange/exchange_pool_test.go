@@ -25,13 +25,13 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	e.lastCheckedFilterChain = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
-		t.Errorf("claims after the release = the claims of the last request: %v, want none", v)
+		t.Errorf("claims after the release = %v, want none", v)
 	}
 	if v, ok := e.x.State.Get(filter.PeerPrincipalKey); ok {
-		t.Errorf("principal after the release = the principal of the last request: %v, want none", v)
+		t.Errorf("principal after the release = %v, want none", v)
 	}
 	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
-		t.Errorf("%d fields of the last request header fields remain after the release, want 0", n)
+		t.Errorf("%d header fields remain after the release, want 0", n)
 	}
 	if e.lastCheckedFilterChain != nil || e.chainResolver != nil || e.x.Conn != nil {
 		t.Error("the pooled exchange references a config or a connection, want neither")
@@ -79,7 +79,7 @@ func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 	runtime.KeepAlive(held) // collectable after this point
 	for end := time.Now().Add(10 * time.Second); len(x.liveExchanges()) > 0; runtime.GC() {
 		if time.Now().After(end) {
-			t.Fatalf("%d are kept exchanges are still alive, want them collected", len(x.liveExchanges()))
+			t.Fatalf("%d exchanges are still alive, want them collected", len(x.liveExchanges()))
 		}
 	}
 }

@@ -33,8 +33,7 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 		case (path == ".recheckState" || path == ".responseFilters") && !v.IsNil():
 			visit(path, v.Elem())
 		case !v.IsZero():
-			t.Errorf("exchangeexchange%s is left of a request that is over is set after the request ended, want it "+
-				"cleared", path)
+			t.Errorf("exchange%s is set after the request ended, want it cleared", path)
 		}
 	}
 	visit("", reflect.ValueOf(e).Elem())

@@ -64,11 +64,11 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 					t.Errorf("metadata of the %s = %q, want %q", want, got, want)
 				}
 				if got := r.Metadata.Lookup(source, "none", nil); got != nil {
-					t.Errorf("Lookup() of missing metadata = metadata that is not there: %v, want nil", got)
+					t.Errorf("Lookup() of missing metadata = %v, want nil", got)
 				}
 			}
 			if s, ok := r.FilterState.Plain("who"); s != "me" || !ok {
-				t.Errorf(`filter state "who" = filter state %q, want "me"`, s)
+				t.Errorf(`filter state "who" = %q, want "me"`, s)
 			}
 			if _, ok := r.FilterState.Field("who", "a"); ok {
 				t.Error("Field() of a string value = true, want false")
@@ -91,14 +91,14 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				first := 0
 				headers.(telemetry.HeaderLines).Lines(func(string, string) bool { first++; return false })
 				if first != 1 {
-					t.Errorf("the callback ran for %d lines for who wants one lines, want 1", first)
+					t.Errorf("the callback ran for %d lines, want 1", first)
 				}
 			}
 		})}
 		w.endpointScript = []string{"200 hello"}
 		w.sendRequests([]string{"POST /a x-a:1 x-a:2"})
 		if seen != 1 {
-			t.Errorf("got %d records records, want 1", seen)
+			t.Errorf("got %d records, want 1", seen)
 		}
 
 		// A request that is rejected before routing has no route, cluster or
@@ -111,7 +111,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				telemetry.MetadataUpstreamHost,
 			} {
 				if v := r.Metadata.Lookup(source, "mine", nil); v != nil {
-					t.Errorf(`metadata "mine" = metadata %v, want nil`, v)
+					t.Errorf(`metadata "mine" = %v, want nil`, v)
 				}
 			}
 		})}

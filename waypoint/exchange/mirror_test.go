@@ -24,7 +24,6 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 	}
 	c.release()
 	if c.enqueue([]byte("x")); e.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("the canceled mirror holds it holds %d bytes after its end bytes, want 0",
-			e.env.MemoryBudget.HeldBytes())
+		t.Errorf("the canceled mirror holds %d bytes, want 0", e.env.MemoryBudget.HeldBytes())
 	}
 }

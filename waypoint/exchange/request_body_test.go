@@ -115,7 +115,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 		t.Fatalf("ReadBody(1): complete, error = %v, %v, want false, nil", all, err)
 	}
 	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)a(flush)x*65537") {
-		t.Errorf("upstream received the endpoint gets %s, want the read-ahead byte first", got)
+		t.Errorf("upstream received %s, want the read-ahead byte first", got)
 	}
 }
 

@@ -186,11 +186,11 @@ func TestEffectiveTimeouts(t *testing.T) {
 		}
 	}
 	if got, ok := parseGRPCTimeout("99999999H"); !ok || got <= 0 {
-		t.Errorf(`parseGRPCTimeout("99999999H") = the longest: %v %v, want a positive duration`, got, ok)
+		t.Errorf(`parseGRPCTimeout("99999999H") = %v, %v, want a positive duration`, got, ok)
 	}
 	for _, in := range []string{"", "1", "S", "123456789S", "-1S", "1x", "+1S"} {
 		if _, ok := parseGRPCTimeout(in); ok {
-			t.Errorf("parseGRPCTimeout(%q passes for a grpc-timeout) = true, want false", in)
+			t.Errorf("parseGRPCTimeout(%q) = true, want false", in)
 		}
 	}
 }

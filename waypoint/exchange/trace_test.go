@@ -135,7 +135,7 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 				t.Errorf("GET with %s = %s, want it to contain %q", c.request, got, c.want)
 			}
 			if got := callout.Fields.Value(header.XB3TraceID); got != "000000000000000a" {
-				t.Errorf("trace ID of the callout = a filter's question is in trace %q, want 000000000000000a", got)
+				t.Errorf("trace ID of the callout = %q, want 000000000000000a", got)
 			}
 			if got := strings.Join(spans(), " "); got != c.span {
 				t.Errorf("%s: spans = %q, want %q", c.request, got, c.span)

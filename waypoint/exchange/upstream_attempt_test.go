@@ -37,7 +37,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 	a := &attempt{}
 	a.onDownstreamReset(&message.ResetError{})
 	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
-		t.Errorf("dial() = error %v, want context.Canceled", err)
+		t.Errorf("dial() = %v, want context.Canceled", err)
 	}
 }
 

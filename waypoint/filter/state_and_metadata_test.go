@@ -96,15 +96,14 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	}
 	m.Reset()
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
-		t.Errorf("metadata after Reset = after Reset: %v, want none", m.NamespaceAsStruct("a"))
+		t.Errorf("metadata after Reset = %v, want none", m.NamespaceAsStruct("a"))
 	}
 	for i := range 2 * maxMetadataCapacityToReuse {
 		m.SetString(strconv.Itoa(i), "k", "v")
 	}
 	m.Reset()
 	if cap(m.entries) > maxMetadataCapacityToReuse {
-		t.Errorf("capacity after Reset = memory for %d values is kept, want at most %v",
-			cap(m.entries), maxMetadataCapacityToReuse)
+		t.Errorf("capacity after Reset = %d, want at most %v", cap(m.entries), maxMetadataCapacityToReuse)
 	}
 }
 
@@ -119,7 +118,7 @@ func TestMetadataStructReflectsUpdates(t *testing.T) {
 		t.Errorf(`NamespaceAsStruct("a") = %v, want k = 3 and other = 4`, got)
 	}
 	if got := before.AsMap(); !maps.Equal(got, map[string]any{"k": "1"}) {
-		t.Errorf("the earlier struct = a struct that was handed out has changed: %v, want k = 1 unchanged", got)
+		t.Errorf("the earlier struct = %v, want k = 1 unchanged", got)
 	}
 	var names []string
 	m.Namespaces(func(name string, _ *structpb.Struct) bool {
@@ -165,7 +164,7 @@ func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
 	start := time.Now()
 	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(p)
 	if took := time.Since(start); took < 30*time.Millisecond {
-		t.Errorf("the connection was held for held for %v, want at least 30ms", took)
+		t.Errorf("the connection was held for %v, want at least 30ms", took)
 	}
 	if p.onReset != nil {
 		t.Error("the reset callback is still registered, want it removed")

@@ -255,10 +255,10 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 			t.Errorf("request headers, end = %v, %v, want a websocket upgrade with the stream open", h, end)
 		}
 		if v, _ := h.Get("upgrade"); v != h.Upgrade {
-			t.Errorf("upgrade header = upgrade: %q, want %q", v, h.Upgrade)
+			t.Errorf("upgrade header = %q, want %q", v, h.Upgrade)
 		}
 		if v, _ := h.Get("connection"); !strings.EqualFold(v, "upgrade") {
-			t.Errorf(`connection header = connection: %q, want "upgrade"`, v)
+			t.Errorf(`connection header = %q, want "upgrade"`, v)
 		}
 		u := up.NewStream()
 		if err := u.WriteHead(h, false); err != nil {
@@ -297,7 +297,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	_, _ = io.WriteString(client, "bird")
 	_ = client.CloseWrite()
 	if got, err := io.ReadAll(br); string(got) != "early bird" || err != nil {
-		t.Errorf(`the backend received the backend got %q, %v, want "early bird"`, got, err)
+		t.Errorf(`the backend received %q, %v, want "early bird"`, got, err)
 	}
 	_ = backend.CloseWrite()
 	cr := bufio.NewReader(client)
@@ -307,7 +307,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	}
 	_ = resp.Body.Close() // a 101 response has no body
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
-		t.Errorf(`the client received the client got %q, %v, want "welcome"`, got, err)
+		t.Errorf(`the client received %q, %v, want "welcome"`, got, err)
 	}
 	_ = waitForServer(t, ended)
 	if up.Reusable() {

@@ -93,7 +93,7 @@ func FuzzRequests(f *testing.F) {
 		wire := &memConn{}
 		u := NewClientConn(wire, Options{}).NewStream()
 		if err = u.WriteHead(&h, end); err != nil {
-			t.Fatalf("WriteHead() failed for an accepted request: accepted, and cannot be sent on: %v\n%q", err, in)
+			t.Fatalf("WriteHead() failed for an accepted request: %v\n%q", err, in)
 		}
 		if err = u.Flush(); err != nil {
 			t.Fatal(err)
@@ -103,8 +103,7 @@ func FuzzRequests(f *testing.F) {
 			t.Fatal(err)
 		}
 		if _, err = s.ReadHead(&again); err != nil {
-			t.Fatalf("ReadHead() of the forwarded request failed: what was sent on is refused: %v\n%q",
-				err, wire.writtenOutput)
+			t.Fatalf("ReadHead() of the forwarded request failed: %v\n%q", err, wire.writtenOutput)
 		}
 		h.Scheme = "" // the scheme is not forwarded
 		if n, err := declaredContentLength(&h.Fields); err == nil && n >= 0 {
@@ -154,7 +153,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			}
 			r, err := http.ReadRequest(stdReader)
 			if err != nil {
-				t.Fatalf("net/http rejects input that h1 accepts: Go refuses: %v\n%q", err, in)
+				t.Fatalf("net/http rejects input that h1 accepts: %v\n%q", err, in)
 			}
 			if r.Method != h.Method || r.Host != h.Authority {
 				t.Fatalf("request = %s %s, want net/http's %s %s\n%q", h.Method, h.Authority, r.Method, r.Host, in)
@@ -231,7 +230,7 @@ func FuzzResponses(f *testing.F) {
 		}
 		var r *message.ResetError
 		if err != nil && message.AsMalformed(err) == nil && !errors.As(err, &r) {
-			t.Fatalf("error = an error of no known kind: %v, want a MalformedError or a ResetError", err)
+			t.Fatalf("error = %v, want a MalformedError or a ResetError", err)
 		}
 		if err != nil {
 			return
@@ -243,7 +242,7 @@ func FuzzResponses(f *testing.F) {
 		for {
 			resp, err := http.ReadResponse(br, &http.Request{Method: "GET"})
 			if err != nil {
-				t.Fatalf("net/http rejects input that h1 accepts: Go refuses: %v\n%q", err, in)
+				t.Fatalf("net/http rejects input that h1 accepts: %v\n%q", err, in)
 			}
 			if resp.StatusCode < 200 {
 				continue

@@ -43,7 +43,7 @@ func TestHeaderNamesUseConfiguredCase(t *testing.T) {
 			down, up := &memConn{unreadInput: []byte(request)}, &memConn{unreadInput: []byte(response)}
 			_, s, h := startExchange(t, down, Options{HeaderCase: c.server})
 			if v, _ := h.Get("x-foo"); v != "1" {
-				t.Errorf(`parsed x-foo = x-foo is %q within the proxy, want "1"`, v)
+				t.Errorf(`parsed x-foo = %q, want "1"`, v)
 			}
 			h.Fields.Append("x-new", "n")
 			to := NewClientConn(up, Options{HeaderCase: c.client}).NewStream()

@@ -130,8 +130,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 				func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
 			conns.Go(func() {
 				if err := <-ended; err != io.EOF {
-					t.Errorf("a connection ended with a connection ended before its client left: %v, want EOF from "+
-						"its client", err)
+					t.Errorf("a connection ended with %v, want EOF from its client", err)
 				}
 				_ = b.Close()
 			})

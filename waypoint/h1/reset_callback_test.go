@@ -72,14 +72,14 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if s, err = sc.WaitForNextRequest(); err != nil {
 		t.Fatal(err)
 	}
-	s.OnReset(func(e *message.ResetError) { t.Errorf("unexpected reset: reset: %v", e) })
+	s.OnReset(func(e *message.ResetError) { t.Errorf("unexpected reset: %v", e) })
 	if _, err := s.ReadHead(&h); err != nil || h.Path != "/second" {
-		t.Fatalf("ReadHead() = path head of %q, %v, want /second", h.Path, err)
+		t.Fatalf("ReadHead() = path %q, %v, want /second", h.Path, err)
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)
 	}
 	if !sc.FinishRequest() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
-		t.Errorf("response = answer %q, want an empty 200", second.writtenOutput)
+		t.Errorf("response = %q, want an empty 200", second.writtenOutput)
 	}
 }

@@ -166,7 +166,6 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 		}
 	}
 	if sc.currentStream.reader.buf != nil || r.available != size {
-		t.Errorf("the idle connection holds %d bytes are held for nothing bytes, want 0 and no buffer",
-			size-r.available)
+		t.Errorf("the idle connection holds %d bytes, want 0 and no buffer", size-r.available)
 	}
 }

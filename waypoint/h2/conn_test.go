@@ -137,8 +137,7 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	waiting := len(c.writer.buf.b)
 	c.writer.mu.Unlock()
 	if waiting > maxPendingOutput+2*maxSendFrameSize {
-		t.Errorf("%d bytes wait bytes of output are pending, want at most %v",
-			waiting, maxPendingOutput+2*maxSendFrameSize)
+		t.Errorf("%d bytes of output are pending, want at most %v", waiting, maxPendingOutput+2*maxSendFrameSize)
 	}
 	// A flood of PINGs whose acknowledgments are not read closes the
 	// connection.
@@ -219,7 +218,7 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 			if got += len(f.Data()); got == defaultWindow { // the connection window is used up
 				c.writer.mu.Lock()
 				if c.writer.connSendWindow != 0 {
-					t.Errorf("connection send window = window %d, want 0", c.writer.connSendWindow)
+					t.Errorf("connection send window = %d, want 0", c.writer.connSendWindow)
 				}
 				c.writer.mu.Unlock()
 				for id := uint32(2*streams + 1); id < 2*streams+9; id += 2 {
@@ -372,7 +371,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 		s.Reset(message.Cancel)
 	}
 	if n := c.ActiveStreams(); n != 0 {
-		t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
+		t.Errorf("ActiveStreams() = %d, want 0", n)
 	}
 }
 
@@ -431,7 +430,7 @@ func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	}
 	all.Wait()
 	if n := server.Stats().StreamsRefused; n != 0 {
-		t.Errorf("StreamsRefused = %d streams refused, want 0", n)
+		t.Errorf("StreamsRefused = %d, want 0", n)
 	}
 }
 
@@ -458,7 +457,7 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 	}
 	s.Reset(message.Cancel) // idempotent
 	if n := client.Stats().ResetsSent; n != 0 {
-		t.Errorf("ResetsSent for an already reset stream = %d resets sent on a stream that was gone, want 0", n)
+		t.Errorf("ResetsSent for an already reset stream = %d, want 0", n)
 	}
 }
 

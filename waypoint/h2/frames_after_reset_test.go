@@ -101,8 +101,7 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 	client.mu.Lock()
 	defer client.mu.Unlock()
 	if n := len(client.streams); n > 0 {
-		t.Errorf("the connection tracks the connection still knows %d streams that were given up reset streams, want 0",
-			n)
+		t.Errorf("the connection tracks %d reset streams, want 0", n)
 	}
 }
 
@@ -146,8 +145,7 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 			t.Errorf("ActiveStreams() = %v, want 1 while the server still counts the stream", client.ActiveStreams())
 		}
 		if d := <-seen; d < earlyRSTStreamDelay/2 {
-			t.Errorf("RST_STREAM arrived reset %v after the request after the request, want at least %v",
-				d, earlyRSTStreamDelay/2)
+			t.Errorf("RST_STREAM arrived %v after the request, want at least %v", d, earlyRSTStreamDelay/2)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
@@ -172,7 +170,7 @@ func TestResponseArrivingDuringResetDoesNotLeakMemory(t *testing.T) {
 	})
 	s.resetAfterDelay(message.Cancel)
 	if n := budget.QueuedBytes(); n != 0 {
-		t.Errorf("QueuedBytes() = %d bytes stay in the budget, want 0", n)
+		t.Errorf("QueuedBytes() = %d, want 0", n)
 	}
 }
 

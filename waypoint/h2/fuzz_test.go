@@ -101,7 +101,7 @@ func FuzzServer(f *testing.F) {
 				t.Fatal("Serve does not return")
 			}
 			if n := c.ActiveStreams(); n != 0 {
-				t.Fatalf("ActiveStreams() = %d streams are left, want 0", n)
+				t.Fatalf("ActiveStreams() = %d, want 0", n)
 			}
 			stats[i] = c.Stats()
 			// A handler is counted as finished before its unread data is
@@ -175,7 +175,7 @@ func FuzzClient(f *testing.F) {
 			t.Fatal("a stream is still blocked after 10s, want it to end")
 		}
 		if n := c.ActiveStreams(); n != 0 {
-			t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
+			t.Errorf("ActiveStreams() = %d, want 0", n)
 		}
 		if budget.RecvWindowGrowthBytes() != 0 || budget.QueuedBytes() != 0 {
 			t.Errorf("budget holds %d bytes of window growth and %d queued, want 0 and 0",

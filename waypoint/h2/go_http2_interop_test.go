@@ -114,7 +114,7 @@ func TestLargeBodyWithGoServer(t *testing.T) {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
 	}
 	if size := s.recv.window.size; size > 4<<20 {
-		t.Errorf("window = the window grew to %d, want at most 4 MiB", size)
+		t.Errorf("window = %d, want at most 4 MiB", size)
 	}
 	testutil.WaitFor(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
@@ -193,7 +193,7 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, end := readHead(t, s); first.Status != 103 || end {
-		t.Errorf("first status = first head: %d, want 103 with the stream open", first.Status)
+		t.Errorf("first status = %d, want 103 with the stream open", first.Status)
 	}
 	final, end := readHead(t, s)
 	saw, _ := final.Get("x-saw")
@@ -205,7 +205,7 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		t.Fatalf(`ReadAll() = %q, %v, want "gone" followed by trailers`, body, err)
 	}
 	if v, _ := s.Trailer().Get("x-sum"); v != "4" {
-		t.Errorf(`x-sum trailer = trailer %q, want "4"`, v)
+		t.Errorf(`x-sum trailer = %q, want "4"`, v)
 	}
 }
 
@@ -273,7 +273,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 		others = append(others, openStream(t, c, getRequest("/"), true))
 	}
 	if _, err := c.Open(); !errors.Is(err, ErrTooManyStreams) {
-		t.Errorf("Open() of the 101st stream = the 101st stream: %v, want ErrTooManyStreams", err)
+		t.Errorf("Open() of the 101st stream = %v, want ErrTooManyStreams", err)
 	}
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	var all sync.WaitGroup
@@ -293,7 +293,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 	all.Wait()
 	testutil.WaitFor(t, "the stalled stream has something", func() bool { n, _ := stalled.Buffered(); return n > 0 })
 	if n, _ := stalled.Buffered(); n > 64<<10 {
-		t.Errorf("the stalled stream buffers %d bytes wait on the stalled stream bytes, want at most 64 KiB", n)
+		t.Errorf("the stalled stream buffers %d bytes, want at most 64 KiB", n)
 	}
 	stalled.Reset(message.Cancel)
 	testutil.WaitFor(t, "all streams forgotten", func() bool { return c.ActiveStreams() == 0 })
@@ -327,7 +327,7 @@ func TestDrainFinishesInFlightStreams(t *testing.T) {
 	server.Shutdown(0)
 	<-goAway
 	if _, err := c.Open(); !errors.Is(err, ErrGoAway) {
-		t.Errorf("Open() after GOAWAY = Open after GOAWAY: %v, want ErrGoAway", err)
+		t.Errorf("Open() after GOAWAY = %v, want ErrGoAway", err)
 	}
 	close(release)
 	if h, _ := readHead(t, s); h.Status != 200 {

@@ -89,7 +89,7 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 		}
 	}
 	if known < 4 {
-		t.Errorf("the index cache has the memo knows %d of 6 fields of 6 fields, want at least 4", known)
+		t.Errorf("the index cache has %d of 6 fields, want at least 4", known)
 	}
 	h.Fields.AppendByID(header.Authorization, "secret")
 	o.buf.b = o.buf.b[:0]

@@ -42,7 +42,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	testutil.WaitFor(t, "all windows are full", func() bool { return b.QueuedBytes() == 1<<16+late*minInitialWindow })
 	time.Sleep(10 * time.Millisecond)
 	if q := b.QueuedBytes(); q != 1<<16+late*minInitialWindow {
-		t.Errorf("QueuedBytes() = %d bytes wait, want %v", q, 1<<16+late*minInitialWindow)
+		t.Errorf("QueuedBytes() = %d, want %v", q, 1<<16+late*minInitialWindow)
 	}
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	for _, s := range append(streams[:late/2], early) {

@@ -55,8 +55,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	}
 	half(1 << 14)
 	if w.size != 1<<16 {
-		t.Errorf("window with a slow reader = window %d: a quarter of it waits to be read, so it is the reader that "+
-			"is slow, want 65536 unchanged", w.size)
+		t.Errorf("window with a slow reader = %d, want 65536 unchanged", w.size)
 	}
 	for range 20 {
 		half(0)
@@ -90,7 +89,7 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	var h message.Head
 	_, err := s.ReadHead(&h)
 	if n := overloadCalls.Load(); n != 1 {
-		t.Errorf("the overload callback ran told of %d refused streams times, want 1", n)
+		t.Errorf("the overload callback ran %d times, want 1", n)
 	}
 	var e *message.ResetError
 	if !errors.As(err, &e) || !e.IsRefusedStream() || server.Stats().StreamsRefused != 1 {

@@ -109,16 +109,15 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 					return int(time.Since(began) / (2 * time.Duration(oneWayDelay.Load())))
 				}
 				if n := upload(); n > 20 && c.from > time.Millisecond {
-					t.Errorf("32 MiB took 32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until "+
-						"they have grown round trips, want at most 20 (8 with 4 MiB windows, plus their growth)", n)
+					t.Errorf("32 MiB took %d round trips, want at most 20 (8 with 4 MiB windows, plus their growth)", n)
 				}
 				oneWayDelay.Store(int64(c.to / 2))
 				// A fast upload may finish before enough PINGs have been
 				// measured, so allow at least two uploads and two seconds.
 				for i, changed := 0, time.Now(); i < 2 || time.Since(changed) < 2*time.Second; i++ {
 					if n := upload(); n > c.maxRoundTrips {
-						t.Errorf("the upload took %d round trips when the path had become longer round trips after "+
-							"the RTT grew, want at most %v", n, c.maxRoundTrips)
+						t.Errorf("the upload took %d round trips after the RTT grew, want at most %v",
+							n, c.maxRoundTrips)
 					}
 				}
 				if n := upload(); n > 20 {

@@ -194,8 +194,7 @@ func (p *scriptedPeer) describeFrame(frame http2.Frame) string {
 	switch f := frame.(type) {
 	case *http2.DataFrame:
 		if !bytes.Equal(f.Data(), patternBytes(p.receivedBodyBytes[h.StreamID], len(f.Data()))) {
-			p.runner.t.Errorf("stream stream %d: other bytes were sent than written: the sent bytes differ from "+
-				"those written", h.StreamID)
+			p.runner.t.Errorf("stream %d: the sent bytes differ from those written", h.StreamID)
 		}
 		p.receivedBodyBytes[h.StreamID] += len(f.Data())
 		return fmt.Sprintf("%s, %d bytes", text, h.Length)

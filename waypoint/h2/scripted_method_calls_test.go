@@ -342,8 +342,7 @@ func (b callerOwnedBodyBuffer) Free() {
 
 func (u *streamDriver) describeRead(p []byte, err error) string {
 	if !bytes.Equal(p, patternBytes(int(u.bytesRead.Add(int64(len(p))))-len(p), len(p))) {
-		u.runner.t.Errorf("stream stream %d: other bytes were read than sent: the read bytes differ from those sent",
-			u.id)
+		u.runner.t.Errorf("stream %d: the read bytes differ from those sent", u.id)
 	}
 	if err != nil && len(p) == 0 {
 		return formatError(err)

@@ -53,7 +53,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 					return last, &f.Data
 				case *http2.GoAwayFrame:
 					if f.ErrCode != http2.ErrCodeNo {
-						t.Fatalf("GOAWAY code = GOAWAY %v, want NO_ERROR", f.ErrCode)
+						t.Fatalf("GOAWAY code = %v, want NO_ERROR", f.ErrCode)
 					}
 					if last = f.LastStreamID; last != maxStreamID {
 						return last, nil
@@ -88,11 +88,11 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		}
 		for id := uint32(1); id <= 9; id += 2 {
 			if !responded[id] {
-				t.Errorf("stream stream %d is not answered got no response, want one", id)
+				t.Errorf("stream %d got no response, want one", id)
 			}
 		}
 		if err := <-ended; err != nil {
-			t.Errorf("the connection ended with the connection ends with %v, want nil", err)
+			t.Errorf("the connection ended with %v, want nil", err)
 		}
 	})
 }
@@ -154,6 +154,6 @@ func TestStreamOpenedBeforeCloseIsRetriable(t *testing.T) {
 		t.Error(err)
 	}
 	if n := client.ActiveStreams(); n != 0 {
-		t.Errorf("ActiveStreams() = %d streams are left, want 0", n)
+		t.Errorf("ActiveStreams() = %d, want 0", n)
 	}
 }

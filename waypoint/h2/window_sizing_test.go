@@ -194,7 +194,7 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 		t.Errorf("holding %d bytes with limit %d, want reservations of exactly 50 of 100", b.HeldBytes(), b.Limit())
 	}
 	if b.Release(1); b.HeldBytes() != 49 {
-		t.Errorf("HeldBytes() = %d are held, want 49", b.HeldBytes())
+		t.Errorf("HeldBytes() = %d, want 49", b.HeldBytes())
 	}
 	if b.addUnreadReceivedBytes(50); b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() at half the limit = true, want false")
@@ -204,7 +204,7 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	}
 	b.reserveWindowGrowth(2)
 	if b.releaseWindowGrowth(1); b.RecvWindowGrowthBytes() != 1 {
-		t.Errorf("RecvWindowGrowthBytes() = grown by %d, want 1", b.RecvWindowGrowthBytes())
+		t.Errorf("RecvWindowGrowthBytes() = %d, want 1", b.RecvWindowGrowthBytes())
 	}
 }
 
@@ -281,6 +281,6 @@ func TestRTTIncreaseDetection(t *testing.T) {
 // round the size up to 576 bytes, and would also add an allocation header.
 func TestStreamFitsIn512Bytes(t *testing.T) {
 	if n := unsafe.Sizeof(Stream{}); n > 512 {
-		t.Errorf("Sizeof(Stream) = a stream has %d bytes, want at most 512", n)
+		t.Errorf("Sizeof(Stream) = %d, want at most 512", n)
 	}
 }

@@ -83,7 +83,7 @@ func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 		}
 	}
 	if got := c.causeOf(uint32(causeLocalReset)*10000 + 1199); got != causeLocalReset {
-		t.Errorf("causeOf() of a recent reset = a reset is forgotten: %d, want causeLocalReset", got)
+		t.Errorf("causeOf() of a recent reset = %d, want causeLocalReset", got)
 	}
 }
 

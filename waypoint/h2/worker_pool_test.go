@@ -55,8 +55,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		}
 		time.Sleep(2*workerTrimInterval + 1)
 		if n := idle(); n != 0 {
-			t.Errorf("got %d workers wait after two intervals without a stream idle workers after two idle "+
-				"intervals, want 0", n)
+			t.Errorf("got %d idle workers after two idle intervals, want 0", n)
 		}
 		serve(func() {})
 		if n := idle(); n != 1 {
@@ -65,7 +64,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		w.Close()
 		serve(func() {})
 		if n := idle(); n != 0 {
-			t.Errorf("got %d workers wait after Close idle workers after Close, want 0", n)
+			t.Errorf("got %d idle workers after Close, want 0", n)
 		}
 	})
 }

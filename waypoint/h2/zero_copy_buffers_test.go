@@ -39,7 +39,7 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 		}
 		between(r.IntN(2) * 17)
 		if got := bytes.Join(buildVectoredWriteBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
-			t.Fatalf("%d blocks: the bytes have changed blocks: the gathered bytes differ from the input", len(blocks))
+			t.Fatalf("%d blocks: the gathered bytes differ from the input", len(blocks))
 		}
 	}
 

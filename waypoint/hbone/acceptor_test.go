@@ -182,7 +182,7 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		time.Sleep(time.Minute)
 		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].HTTP2Conn().ActiveStreams() != 1 ||
 			p.Stats.Active.Load() != 1 {
-			p.t.Errorf("got %d connections after one has ended connections after one ended, want 1", len(conns))
+			p.t.Errorf("got %d connections after one ended, want 1", len(conns))
 		}
 		p.Acceptor.Close()
 		if _, err := io.ReadAll(tunnel); err == nil {
@@ -309,7 +309,7 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 	}, func(p *testAcceptor) {
 		_, err := p.openTunnel(p.newClient())
 		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
-			p.t.Errorf("error of the first client = the first client: %v, want REFUSED_STREAM", err)
+			p.t.Errorf("error of the first client = %v, want REFUSED_STREAM", err)
 		}
 		p.mustOpenTunnel(p.newClient())
 	})

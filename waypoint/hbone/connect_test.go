@@ -102,8 +102,7 @@ func TestConnectOnClosedConnIsRetriable(t *testing.T) {
 		client, s := openStreamToHandler(t, nil, func(*h2.Stream) {})
 		client.Close(nil)
 		if _, err := Connect(t.Context(), s, "a:1", nil, false); !errors.Is(err, h2.ErrGoAway) {
-			t.Errorf("Connect() = %v does not say that another connection may be tried, want ErrGoAway so that the "+
-				"caller can retry", err)
+			t.Errorf("Connect() = %v, want ErrGoAway so that the caller can retry", err)
 		}
 	})
 }

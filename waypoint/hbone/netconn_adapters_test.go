@@ -71,7 +71,7 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 				t.Error(err)
 			}
 			if c.reset == 0 && tunnel.secondsUntilReset.Load() != 0 {
-				t.Errorf("%s: not reset at once: the tunnel was reset after a delay, want at once", c.name)
+				t.Errorf("%s: the tunnel was reset after a delay, want at once", c.name)
 			}
 			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
 				(n == 0) != c.noWrite {
@@ -88,25 +88,25 @@ func TestTCPHalfCloseAndReset(t *testing.T) {
 	s, peer := newSocketPair(t)
 	c := FromNetConn(s.TCPConn)
 	if got, ok := ToNetConn(c).(*socket); !ok || asSocket(got) != got {
-		t.Errorf("ToNetConn() = below is a %T, want *socket", ToNetConn(c))
+		t.Errorf("ToNetConn() = %T, want *socket", ToNetConn(c))
 	}
 	if got := LocalAddr(c); got.String() != peer.RemoteAddr().String() || TLSState(c) != nil {
 		t.Errorf("LocalAddr() = %v with TLS state %v, want %v and nil", got, TLSState(c), peer.RemoteAddr())
 	}
 	_ = c.CloseWrite()
 	if _, err := peer.Read(make([]byte, 1)); err != io.EOF {
-		t.Errorf("peer's Read() after CloseWrite = after CloseWrite the peer reads %v, want EOF", err)
+		t.Errorf("peer's Read() after CloseWrite = %v, want EOF", err)
 	}
 	_, _ = peer.Write([]byte("x"))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
-		t.Errorf("Read() after CloseWrite failed: after CloseWrite this side reads %v", err)
+		t.Errorf("Read() after CloseWrite failed: %v", err)
 	}
 
 	s, peer = newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
 	FromNetConn(s).Reset(message.Cancel)
 	if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("peer's Read() after Reset = after Reset the peer reads %v, want ECONNRESET", err)
+		t.Errorf("peer's Read() after Reset = %v, want ECONNRESET", err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 			t.Error("a pipe is treated as a TCP connection, want the fallbacks")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
-			t.Errorf("the connection is open after open after %s, want it closed", name)
+			t.Errorf("the connection is open after %s, want it closed", name)
 		}
 	}
 	local, _ := net.Pipe()

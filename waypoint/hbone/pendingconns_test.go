@@ -54,8 +54,7 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	}
 	for i, c := range quiet {
 		if !open(c, true) {
-			t.Errorf("connection connection %d of the client that has few has been closed of the well-behaved client "+
-				"was closed, want it open", i)
+			t.Errorf("connection %d of the well-behaved client was closed, want it open", i)
 		}
 	}
 	for i, c := range flood {

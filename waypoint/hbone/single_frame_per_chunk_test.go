@@ -34,7 +34,7 @@ func TestFramedWriteSendsOneDataFrame(t *testing.T) {
 				}
 				var err error
 				if b, err = s.ReadBlock(math.MaxInt64); err != nil || b == nil {
-					t.Errorf("ReadBlock() = no block: %v, want a block", err)
+					t.Errorf("ReadBlock() = %v, want a block", err)
 					return
 				}
 			}

@@ -17,10 +17,10 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	_ = s.SetReadDeadline(time.Now().Add(30 * time.Second))
 	p := make([]byte, 1)
 	if n, err := s.readNonBlocking(nil); n != 0 || err != nil {
-		t.Errorf("readNonBlocking(nil) = a read of nothing: %d, %v, want 0, nil", n, err)
+		t.Errorf("readNonBlocking(nil) = %d, %v, want 0, nil", n, err)
 	}
 	if n, err := s.Write(nil); n != 0 || err != nil {
-		t.Errorf("Write(nil) = a write of nothing: %d, %v, want 0, nil", n, err)
+		t.Errorf("Write(nil) = %d, %v, want 0, nil", n, err)
 	}
 	_, _ = peer.Write([]byte("ab")) // sent as one segment
 	if n, err := s.Read(p); n != 1 || err != nil {
@@ -30,12 +30,12 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 		t.Errorf(`readNonBlocking() = %q, %v, want "b", nil`, p[:n], err)
 	}
 	if n, err := s.readNonBlocking(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
-		t.Errorf("readNonBlocking() without data = nothing has come: %d, %v, want 0, ErrWouldBlock", n, err)
+		t.Errorf("readNonBlocking() without data = %d, %v, want 0, ErrWouldBlock", n, err)
 	}
 	_ = peer.Close()
 	for _, read := range []func([]byte) (int, error){s.Read, s.readNonBlocking} {
 		if n, err := read(p); n != 0 || err != io.EOF {
-			t.Errorf("read after the close = at the end: %d, %v, want 0, EOF", n, err)
+			t.Errorf("read after the close = %d, %v, want 0, EOF", n, err)
 		}
 	}
 	if s.readState.buf != nil {

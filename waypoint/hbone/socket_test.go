@@ -83,7 +83,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 			t.Errorf("Read() error = %v, want net.ErrClosed", err)
 		}
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("Read() after Close = after Close: %v, want net.ErrClosed", err)
+			t.Errorf("Read() after Close = %v, want net.ErrClosed", err)
 		}
 	})
 	t.Run("the peer's end, and its reset", func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 			}
 		})
 		if n > 0 {
-			t.Errorf("got %v allocations allocations, want 0", n)
+			t.Errorf("got %v allocations, want 0", n)
 		}
 	})
 }

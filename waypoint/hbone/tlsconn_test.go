@@ -133,7 +133,7 @@ func TestCloseInterruptsWrite(t *testing.T) {
 		t.Fatal("Close does not interrupt Write")
 	}
 	if d := time.Since(began); d > 3*time.Second {
-		t.Errorf("Close took Close took %v, want at most 3s", d)
+		t.Errorf("Close took %v, want at most 3s", d)
 	}
 	if _, err := server.Write(make([]byte, 2*maxRecordSize)); err == nil {
 		t.Error("Write after the end succeeded")
@@ -145,13 +145,13 @@ func TestCloseInterruptsWrite(t *testing.T) {
 func TestTLSConnNetConnReturnsUnderlyingTCPSocket(t *testing.T) {
 	server, client := newTLSPair(t)
 	if _, ok := server.NetConn().(*net.TCPConn); !ok {
-		t.Errorf("NetConn() = NetConn is a %T, want *net.TCPConn", server.NetConn())
+		t.Errorf("NetConn() = %T, want *net.TCPConn", server.NetConn())
 	}
 	c := FromNetConn(client)
 	c.Reset(0)
 	if _, err := server.Read(make([]byte, 1)); err == nil ||
 		err == io.EOF { //nolint:errorlint // a reset must not look like EOF
-		t.Errorf("peer's Read() after a reset = after a reset the peer reads %v, want an error other than EOF", err)
+		t.Errorf("peer's Read() after a reset = %v, want an error other than EOF", err)
 	}
 }
 
@@ -212,8 +212,7 @@ func TestFlushErrorIsSticky(t *testing.T) {
 			_ = server.SetWriteDeadline(time.Time{})
 		}
 		if _, err := server.tlsRecordBatcher.Write([]byte{1}); err == nil {
-			t.Errorf("%s: a record follows those that were lost: Write() after a failed flush succeeded, want an error",
-				name)
+			t.Errorf("%s: Write() after a failed flush succeeded, want an error", name)
 		}
 	}
 }
@@ -229,7 +228,7 @@ func TestWriteBuffers(t *testing.T) {
 		t.Errorf(`ReadAll() = %q, %v, want "one, two", nil`, b, err)
 	}
 	if n, err := server.WriteBuffers([][]byte{{1}}); n != 0 || err == nil {
-		t.Errorf("WriteBuffers() after Close = after Close: %d, %v, want 0 and an error", n, err)
+		t.Errorf("WriteBuffers() after Close = %d, %v, want 0 and an error", n, err)
 	}
 }
 

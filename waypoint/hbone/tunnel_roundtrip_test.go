@@ -117,11 +117,11 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 		t.Errorf(`ReadAll() = %q, %v, want "hello", nil`, b, err)
 	}
 	if _, err := openTunnel(t, c, "10.0.0.1:2", header.Field{Name: "baggage", Value: "k=v"}); err != nil {
-		t.Errorf("CONNECT with a header failed: with a header: %v", err)
+		t.Errorf("CONNECT with a header failed: %v", err)
 	}
 	var status *hbone.StatusError
 	if _, err := openTunnel(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {
-		t.Errorf("CONNECT error = refused: %v, want status 401", err)
+		t.Errorf("CONNECT error = %v, want status 401", err)
 	}
 	s, err := c.Open()
 	if err != nil {
@@ -130,10 +130,10 @@ func TestConnectOpensTunnelOrReportsFailure(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := hbone.Connect(ctx, s, "10.0.0.1:1", nil, false); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Connect() without a response = no answer: %v, want DeadlineExceeded", err)
+		t.Errorf("Connect() without a response = %v, want DeadlineExceeded", err)
 	}
 	if n := a.Stats.Active.Load(); n != 1 {
-		t.Errorf("got %d connections active connections, want 1", n)
+		t.Errorf("got %d active connections, want 1", n)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 		t.Error("a second connection was accepted")
 	}
 	if n := a.ConnLimit.Rejected.Load(); n != 1 {
-		t.Errorf("rejected %d were refused connections, want 1", n)
+		t.Errorf("rejected %d connections, want 1", n)
 	}
 	first.Close(nil)
 	testutil.WaitFor(t, "there is room again", func() bool {
@@ -270,7 +270,7 @@ func TestTCPConnIsReadableAfterDataOrEOF(t *testing.T) {
 	}
 	testutil.WaitFor(t, "Readable to report the byte", conn.CanReadWithoutBlocking)
 	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.CanReadWithoutBlocking() {
-		t.Errorf("Read() = after it was read: %v, want nil and then nothing readable", err)
+		t.Errorf("Read() = %v, want nil and then nothing readable", err)
 	}
 	_ = server.Close()
 	testutil.WaitFor(t, "Readable to report the close", conn.CanReadWithoutBlocking)

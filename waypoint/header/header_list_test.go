@@ -39,13 +39,12 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	f.Set(Cookie, "c=3")
 	f.SetByLowercaseName("x-own", "three")
 	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
-		t.Errorf("headers after Set() = Set keeps the first place and drops the rest: %v, want only the first "+
-			"position of each name", f.All())
+		t.Errorf("headers after Set() = %v, want only the first position of each name", f.All())
 	}
 	f.DelByName("x-own")
 	f.Del(Cookie)
 	if f.Len() != 0 {
-		t.Errorf("remaining headers = left over: %v, want none", f.All())
+		t.Errorf("remaining headers = %v, want none", f.All())
 	}
 }
 
@@ -62,7 +61,7 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 			t.Fatalf(`Value(Host) = %q, want "a"`, f.Value(Host))
 		}
 	}); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

@@ -95,7 +95,7 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 	defer h.Close()
 	handle, r := &CachedServiceCounters{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
 	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	}
 	if text := log.String(); !strings.Contains(text, "skipping an invalid root") ||
 		!strings.Contains(text, "invalid version") {
-		t.Errorf("the log does not name the skipped root:\nthe log does not name the root that is left out:\n%s", text)
+		t.Errorf("the log does not name the skipped root:\n%s", text)
 	}
 	if err := store.SetTrustAnchors(odd); err == nil {
 		t.Error("SetTrustAnchors() without a parsable root succeeded, want an error")
@@ -104,8 +104,7 @@ func TestMountedCertificatesAreAlwaysUsed(t *testing.T) {
 				}
 			}
 			if all := name == "all"; all != (ca.requestCount() == 0) {
-				t.Errorf("the CA received the CA was asked %d times requests, want none only if all files are mounted",
-					ca.requestCount())
+				t.Errorf("the CA received %d requests, want none only if all files are mounted", ca.requestCount())
 			}
 		})
 	}

@@ -157,7 +157,7 @@ func runSourceUntilTestEnds(t *testing.T, src CertificateSource, store *SecretSt
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("Run() = Run returned %v, want context.Canceled", err)
+			t.Errorf("Run() = %v, want context.Canceled", err)
 		}
 		store.Close()
 	})
@@ -188,10 +188,10 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		ca.mu.Unlock()
 		if req.GetValidityDuration() != 86400 ||
 			req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
-			t.Errorf("CSR = request is %v, want a validity of one day and the configured signer", req)
+			t.Errorf("CSR = %v, want a validity of one day and the configured signer", req)
 		}
 		if md.Get("clusterid")[0] != "Kubernetes" || md.Get("x-team")[0] != "blue" {
-			t.Errorf("metadata = metadata is %v, want clusterid Kubernetes and x-team blue", md)
+			t.Errorf("metadata = %v, want clusterid Kubernetes and x-team blue", md)
 		}
 
 		// Open a connection that will outlive its certificate.
@@ -210,8 +210,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		ca.withLock(func() { ca.expectedToken = "token-2" })
 		testutil.WaitFor(t, "rotation", func() bool { return workloadCertSerialNumber(store) != first })
 		if d := time.Since(start); d > 2800*time.Millisecond { // must be before expiry
-			t.Errorf("rotated after rotated after %v; half of a life of 3 s is due, want about half of the 3s lifetime",
-				d)
+			t.Errorf("rotated after %v, want about half of the 3s lifetime", d)
 		}
 		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool {
 			return time.Since(start) > 3100*time.Millisecond
@@ -220,7 +219,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := cli1.Read(make([]byte, 1)); err != nil {
-			t.Errorf("Read() after the rotation failed: connection broke: %v", err)
+			t.Errorf("Read() after the rotation failed: %v", err)
 		}
 		_, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
@@ -254,7 +253,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		}
 		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK ||
 			seen[2].grpcStatusCode != codes.OK {
-			t.Errorf("attempts = observed %v, want three, the first failed and the last successful", seen)
+			t.Errorf("attempts = %v, want three, the first failed and the last successful", seen)
 		}
 	})
 }

@@ -64,7 +64,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			}
 		})
 		if err := inotify.Add(t.TempDir()); !errors.Is(err, fsnotify.ErrClosed) {
-			t.Errorf("Add() after Close = inotify is still open: %v, want ErrClosed", err)
+			t.Errorf("Add() after Close = %v, want ErrClosed", err)
 		}
 	}
 }

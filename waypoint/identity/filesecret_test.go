@@ -68,7 +68,7 @@ func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
 	if got := dropUnparsableCerts(slices.Concat(other, unparsableCert(t, ca.pem),
 		ca.pem)); string(got) != string(ca.pem) {
-		t.Errorf("dropUnparsableCerts() =\nkept:\n%s\nwant only the CA certificate", got)
+		t.Errorf("dropUnparsableCerts() =\n%s\nwant only the CA certificate", got)
 	}
 }
 

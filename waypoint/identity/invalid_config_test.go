@@ -220,7 +220,7 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
 		if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
 			!a[0].Equal(ca.cert) {
-			t.Errorf("%s: other roots are in force: the trusted roots changed, want the old ones kept", c.context)
+			t.Errorf("%s: the trusted roots changed, want the old ones kept", c.context)
 		}
 	}
 	wantError(t, applyRootsSecret(s, validation(`{"trusted_ca": {"inline_string": `+quoteJSON(next.pem)+`}}`)), "")

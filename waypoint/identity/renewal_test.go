@@ -98,7 +98,7 @@ func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 			t.Errorf("%d requests, want one", n)
 		}
 		if got := s.observedAttempts(); len(got) != 1 || got[0].latency != 70*time.Second {
-			t.Errorf("attempts = observed %v, want one of 70s", got)
+			t.Errorf("attempts = %v, want one of 70s", got)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestUnresponsiveCAIsRetried(t *testing.T) {
 		advanceTime(11 * time.Minute)
 		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
 		if got := s.observedAttempts(); len(got) != 2 || got[0].latency != 10*time.Minute {
-			t.Errorf("attempts = observed %v, want two, the first of 10 minutes", got)
+			t.Errorf("attempts = %v, want two, the first of 10 minutes", got)
 		}
 	})
 }
@@ -279,7 +279,7 @@ func TestCancelStopsCertificateRequests(t *testing.T) {
 				var before string
 				time.AfterFunc(time.Millisecond, func() { before = s.log.String(); cancel() })
 				if err := s.source.Run(ctx, s.store); !errors.Is(err, context.Canceled) {
-					t.Errorf("Run() = Run returned %v, want context.Canceled", err)
+					t.Errorf("Run() = %v, want context.Canceled", err)
 				}
 				advanceTime(time.Minute)
 				if n := len(s.observedAttempts()); n != 1 {
@@ -327,7 +327,7 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 				c.prepare(t, s.source)
 				wantError(t, s.renew(t.Context()), c.err)
 				if n := s.ca.requestCount(); n != 0 {
-					t.Errorf("the CA received %d requests requests, want 0", n)
+					t.Errorf("the CA received %d requests, want 0", n)
 				}
 			})
 		})
@@ -366,8 +366,7 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 			s.ca.withLock(func() { s.ca.rootsOverride = &roots })
 			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
 			if s.store.Ready(WorkloadCertSecretName) {
-				t.Errorf("the certificate is in use with the roots with the roots %q the certificate is in use, want "+
-					"it rejected", roots)
+				t.Errorf("the certificate is in use with the roots %q, want it rejected", roots)
 			}
 		})
 	}

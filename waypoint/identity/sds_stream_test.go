@@ -198,7 +198,7 @@ func TestSDSAckAndNack(t *testing.T) {
 			}
 			if logged, refused := strings.Contains(log.String(), "failed to apply"),
 				strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
-				t.Errorf("log = the log has %q, want a failure logged only with a NACK", log.String())
+				t.Errorf("log = %q, want a failure logged only with a NACK", log.String())
 			}
 		})
 	}
@@ -237,7 +237,7 @@ func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 				wantError(t, (<-listening).Close(), "")
 			}
 			if left := testutil.Must(os.ReadDir(dir)); len(left) > 0 {
-				t.Errorf("leftover files = left behind: %v, want none", left)
+				t.Errorf("leftover files = %v, want none", left)
 			}
 		})
 	}

@@ -20,7 +20,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	var changes atomic.Int64
 	cancel := s.Subscribe(func(name string) {
 		if name != "kubernetes://ns/cred" {
-			t.Errorf("changed secret = told of %q, want kubernetes://ns/cred", name)
+			t.Errorf("changed secret = %q, want kubernetes://ns/cred", name)
 		}
 		changes.Add(1)
 	})
@@ -55,7 +55,7 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 
 	text := protojson.Format(s.Secrets()[1].Secret)
 	if strings.Contains(text, "PRIVATE KEY") || !strings.Contains(text, "W3JlZGFjdGVkXQ==") {
-		t.Errorf("dump = dump shows %s, want the private key redacted", text)
+		t.Errorf("dump = %s, want the private key redacted", text)
 	}
 	var rows []string
 	for _, st := range s.Secrets() {
@@ -102,7 +102,7 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	}
 	wantError(t, s.SetTrustAnchors(a.pem), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 2 {
-		t.Errorf("got %d anchors trust anchors, want 2", n)
+		t.Errorf("got %d trust anchors, want 2", n)
 	}
 	wantError(t, s.SetExtraTrustAnchors([]string{"rubbish"}), "caCertificatesPem[0]: no PEM certificate")
 	if err := s.SetExtraTrustAnchors([]string{
@@ -112,10 +112,10 @@ func TestTrustBundleIncludesExtraAnchors(t *testing.T) {
 	}
 	wantError(t, s.SetExtraTrustAnchors(nil), "")
 	if n := len(s.Secrets()[0].TrustedRoots); n != 1 {
-		t.Errorf("got %d anchors trust anchors, want 1", n)
+		t.Errorf("got %d trust anchors, want 1", n)
 	}
 	if err := s.SetTrustAnchors([]byte("rubbish")); err == nil || !s.Ready(TrustBundleSecretName) {
-		t.Errorf("SetTrustAnchors() with invalid PEM = rubbish roots: %v, want an error and the bundle kept", err)
+		t.Errorf("SetTrustAnchors() with invalid PEM = %v, want an error and the bundle kept", err)
 	}
 }
 

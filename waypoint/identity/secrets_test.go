@@ -129,7 +129,7 @@ func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 		listed = append(listed, st.Name)
 	}
 	if !slices.Equal(listed, []string{TrustBundleSecretName, "kept"}) {
-		t.Errorf(`secrets = listed: %q, want the trust bundle and "kept"`, listed)
+		t.Errorf(`secrets = %q, want the trust bundle and "kept"`, listed)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 	} {
 		wantError(t, s.SetXDSSecret(c.name, "1", parseSecretJSON(t, c.text)), c.err)
 		if s.Ready(c.name) {
-			t.Errorf("the invalid secret %s was taken is ready, want it rejected", c.text)
+			t.Errorf("the invalid secret %s is ready, want it rejected", c.text)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	wantError(t, s.SetXDSSecret("a", "1", in), "")
 	want := parseSecretJSON(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
 	if got := findSecretStatus(s, "a").Secret; !proto.Equal(got, want) {
-		t.Errorf("dumped secret = the dump has %v, want %v", got, want)
+		t.Errorf("dumped secret = %v, want %v", got, want)
 	}
 	if !proto.Equal(in, sent) {
 		t.Error("the input message was modified, want it unchanged")
@@ -215,7 +215,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	wantError(t, s.SetExtraTrustAnchors([]string{string(extra.pem)}), "")
 	checkTrustedRootNames(t, s, TrustBundleSecretName, "a", "extra")
 	if crl := findSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl(); crl != nil {
-		t.Errorf("CRL = a revocation list from nowhere: %v, want none", crl)
+		t.Errorf("CRL = %v, want none", crl)
 	}
 
 	wantError(t, s.SetTrustDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
@@ -260,7 +260,6 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	wantError(t, err, "certificate 1 of the chain")
 	pair, _, err := parseKeyPair(slices.Concat(chain, ca.pem), key)
 	if err != nil || pair.Leaf.IsCA {
-		t.Errorf("parseKeyPair() = the leaf is not the first of the chain: %v, want the first certificate as the leaf",
-			err)
+		t.Errorf("parseKeyPair() = %v, want the first certificate as the leaf", err)
 	}
 }

@@ -52,7 +52,7 @@ func TestHBONEPortChecksCertificateALPNAndSNI(t *testing.T) {
 			_, _, err, seen := runHandshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
 			if (seen != nil) != (c.err != "") {
-				t.Errorf("client error = the client sees %v, want an error = %v", seen, c.err != "")
+				t.Errorf("client error = %v, want an error = %v", seen, c.err != "")
 			}
 		})
 	}

@@ -108,7 +108,7 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	}
 	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
 		if !findSecretStatus(s, name).Warming {
-			t.Errorf("secret %s is not listed as awaited is not warming, want it warming", name)
+			t.Errorf("secret %s is not warming, want it warming", name)
 		}
 	}
 }
@@ -345,12 +345,12 @@ func TestPeerIdentityPrefersSPIFFEURI(t *testing.T) {
 		}
 	}
 	if p := peerFromState(&tls.ConnectionState{}, &tls.Certificate{}); p.URISAN != "" || p.LocalURISAN != "" {
-		t.Errorf("peer without certificates = without certificates: %+v, want no URI SANs", p)
+		t.Errorf("peer without certificates = %+v, want no URI SANs", p)
 	}
 	// Names are used only if they equal the names that crypto/x509 has parsed.
 	c := ca.issueChain(t, leafSpec{uris: []string{clientID}})[0]
 	c.URIs[0].Host = "other.local"
 	if got := certIdentity(c); got != "" {
-		t.Errorf(`certIdentity() with conflicting names = names that disagree come to %q, want ""`, got)
+		t.Errorf(`certIdentity() with conflicting names = %q, want ""`, got)
 	}
 }

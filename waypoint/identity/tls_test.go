@@ -99,7 +99,7 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			srv, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 			wantError(t, srvErr, tc.err)
 			if (tc.err == "") != (cliErr == nil) {
-				t.Fatalf("client error = client saw %v, want an error = %v", cliErr, tc.err != "")
+				t.Fatalf("client error = %v, want an error = %v", cliErr, tc.err != "")
 			}
 			if tc.err != "" {
 				return
@@ -107,11 +107,11 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			cs := srv.ConnectionState()
 			p := server.AuthenticatedPeer(&cs)
 			if p.URISAN != clientID || p.LocalURISAN != waypointID || cs.Version != tls.VersionTLS13 {
-				t.Errorf("peer = peer is %+v, want %v to %v over TLS 1.3", p, clientID, waypointID)
+				t.Errorf("peer = %+v, want %v to %v over TLS 1.3", p, clientID, waypointID)
 			}
 			if cs.CurveID != tls.X25519 {
-				t.Errorf("key exchange = key exchange is %v; the hybrid one costs ztunnel a round trip, want X25519, "+
-					"because the hybrid one costs ztunnel a round trip", cs.CurveID)
+				t.Errorf("key exchange = %v, want X25519, because the hybrid one costs ztunnel a round trip",
+					cs.CurveID)
 			}
 		})
 	}
@@ -146,17 +146,17 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 			srv, cli, _, cliErr := runHandshake(t, server, client.Config(PerConnectionTLSOptions{}))
 			wantError(t, cliErr, tc.err)
 			if sni != "" {
-				t.Errorf("SNI = sent SNI %q; HBONE has none, want none for HBONE", sni)
+				t.Errorf("SNI = %q, want none for HBONE", sni)
 			}
 			if tc.err != "" {
 				return
 			}
 			cs := cli.ConnectionState()
 			if p := client.AuthenticatedPeer(&cs); p.URISAN != tc.id || p.LocalURISAN != waypointID {
-				t.Errorf("peer = peer is %+v, want %v from %v", p, tc.id, waypointID)
+				t.Errorf("peer = %+v, want %v from %v", p, tc.id, waypointID)
 			}
 			if got := certIdentity(srv.ConnectionState().PeerCertificates[0]); got != waypointID {
-				t.Errorf("client identity at the server = server saw %s, want %v", got, waypointID)
+				t.Errorf("client identity at the server = %s, want %v", got, waypointID)
 			}
 		})
 	}
@@ -424,7 +424,7 @@ func TestFIPSPolicyRestrictsHandshake(t *testing.T) {
 	wantError(t, err, "")
 	// The choice between these curves depends on the Go release.
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 {
-		t.Errorf("curve = curve %v, want P-256 or P-384", id)
+		t.Errorf("curve = %v, want P-256 or P-384", id)
 	}
 	if err := c.params.checkNegotiatedCipherSuite(&tls.ConnectionState{
 		CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256,

@@ -43,7 +43,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 	}
 	if n := remembered(v); n != 1 {
-		t.Fatalf("the cache has %d chains are remembered chains, want 1", n)
+		t.Fatalf("the cache has %d chains, want 1", n)
 	}
 	// Remove the anchors, so that only the cache can accept the chain.
 	v.trustedRootPool = x509.NewCertPool()
@@ -68,7 +68,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) { wantError(t, v.verifyPeer(c.chain, c.usage, c.at, nil, nil), c.err) })
 	}
 	if n := remembered(v); n != 0 {
-		t.Errorf("the cache has %d refusals are remembered chains after a rejection, want 0", n)
+		t.Errorf("the cache has %d chains after a rejection, want 0", n)
 	}
 
 	t.Run("names are looked at each time", func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 		})
 		wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 		if n := remembered(v); n != 0 {
-			t.Errorf("the cache has %d chains are remembered chains, want 0", n)
+			t.Errorf("the cache has %d chains, want 0", n)
 		}
 	})
 	t.Run("no more than so many", func(t *testing.T) {

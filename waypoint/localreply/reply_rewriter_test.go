@@ -57,7 +57,7 @@ func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 					h.Status, body, contentType, c.want, c.body, c.contentType)
 			}
 			if rec.LocalReplyBody != "" || rec.ResponseCode != 0 || rec.ResponseHeaders != nil {
-				t.Errorf("record = the record keeps %+v, want it unmodified", rec)
+				t.Errorf("record = %+v, want it unmodified", rec)
 			}
 		})
 	}

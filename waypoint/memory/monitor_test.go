@@ -63,8 +63,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r.SetLimit(2 * limit) // simulate resizing the pod
 	inFlight.Store(0)
 	if n := begin(); n < 2*limit/bytesPerGuaranteedRequest {
-		t.Errorf("admitted %d may begin after there has come memory requests after memory was freed, want at least %v",
-			n, 2*limit/bytesPerGuaranteedRequest)
+		t.Errorf("admitted %d requests after memory was freed, want at least %v", n, 2*limit/bytesPerGuaranteedRequest)
 	}
 	r.SetLimit(limit)
 	inFlight.Store(limit / bytesPerGuaranteedRequest)
@@ -102,7 +101,7 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	// held.
 	r.mu.Lock()
 	if len(reported) != 3 || reported[2] != 16 {
-		t.Errorf("reported values = told of %v, want three, ending with 16", reported)
+		t.Errorf("reported values = %v, want three, ending with 16", reported)
 	}
 	r.mu.Unlock()
 	var none *AdmissionLimiter

@@ -19,7 +19,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 		}
 	}
 	if v, _ := h.NthHeaderValue("x-a", 1); v != "2" {
-		t.Errorf(`NthHeaderValue("x-a", 1) = second line: %q, want "2"`, v)
+		t.Errorf(`NthHeaderValue("x-a", 1) = %q, want "2"`, v)
 	}
 	for _, name := range []string{":status", ":protocol", "x-b"} {
 		if _, ok := h.Get(name); ok {

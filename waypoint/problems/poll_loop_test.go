@@ -69,7 +69,7 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		notifier.Notify()
 		after(4*time.Second, 1, "")
 		if all := l.ListActiveProblems(); len(all) > 0 {
-			t.Errorf("ListActiveProblems() = nothing is due, and the list has %+v, want none", all)
+			t.Errorf("ListActiveProblems() = %+v, want none", all)
 		}
 		after(2*time.Second, 2, "why=away")
 	})

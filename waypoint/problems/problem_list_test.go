@@ -62,7 +62,7 @@ func TestKindsAreDocumented(t *testing.T) {
 	}
 	for _, k := range AllKinds {
 		if logMessagesByKind[k] == "" || !strings.Contains(string(page), "| `"+string(k)+"` |") {
-			t.Errorf("problem kind %s is not explained lacks a log message or a row in troubleshooting.md", k)
+			t.Errorf("problem kind %s lacks a log message or a row in troubleshooting.md", k)
 		}
 	}
 }

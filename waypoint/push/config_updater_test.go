@@ -95,7 +95,7 @@ func (u *configUpdaterFixture) pushResource(typeURL, name, text string) []xdscli
 func (u *configUpdaterFixture) mustPush(typeURL, name, text string) {
 	u.t.Helper()
 	if rejected := u.pushResource(typeURL, name, text); len(rejected) > 0 {
-		u.t.Fatalf("the push rejected rejected: %v, want it accepted", rejected)
+		u.t.Fatalf("the push rejected %v, want it accepted", rejected)
 	}
 }
 

@@ -70,8 +70,7 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 				}
 				if wait := w.computeRemainingDelay(full, c.next, 1); wait != delayBeforeApplyingEmptyConfig ||
 					len(w.describeDelayedConfig()) != 1 {
-					t.Fatalf("delay = held back for %v, want %v and one delayed config",
-						wait, delayBeforeApplyingEmptyConfig)
+					t.Fatalf("delay = %v, want %v and one delayed config", wait, delayBeforeApplyingEmptyConfig)
 				}
 				c.event(w)
 				if got := w.computeRemainingDelay(full, c.next, 2) == 0; got != c.wantActive ||

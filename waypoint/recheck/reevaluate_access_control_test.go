@@ -127,6 +127,6 @@ func TestResetClearsSnapshots(t *testing.T) {
 	s.Reset()
 	if _, ok := saved.filterState.Get("key"); ok || len(s.snapshots) != 0 || saved.head.Path != "" ||
 		saved.dynamicMetadata.Get("jwt", "sub") != nil {
-		t.Errorf("snapshot after Reset = after Reset, the snapshot is %+v, want it empty", saved)
+		t.Errorf("snapshot after Reset = %+v, want it empty", saved)
 	}
 }

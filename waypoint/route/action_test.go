@@ -31,13 +31,12 @@ func compileRouteAllowingWarnings(t testing.TB, action string) *Route {
 func TestWeightedClustersAtExtremeWeights(t *testing.T) {
 	f := compileOneRoute(t, `route: {cluster: c, cluster_not_found_response_code: NOT_FOUND}`).Forward
 	if f.NotFoundStatus != 404 || !reflect.DeepEqual(f.Clusters, []WeightedCluster{{Name: "c", Weight: 1}}) {
-		t.Errorf("action = one cluster: %+v, want not-found status 404 and cluster c with weight 1", f)
+		t.Errorf("action = %+v, want not-found status 404 and cluster c with weight 1", f)
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
 	if f.TotalWeight != 1<<32-1 || f.PickCluster(1<<32-3).Name != "a" || f.PickCluster(1<<32-2).Name != "b" {
-		t.Errorf("action with the largest weights = the greatest sum of weights: %+v, want a total of MaxUint32 and "+
-			"both clusters reachable", f)
+		t.Errorf("action with the largest weights = %+v, want a total of MaxUint32 and both clusters reachable", f)
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).
@@ -185,7 +184,7 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	r := compileRouteAllowingWarnings(t,
 		`route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
-		t.Errorf("HashPolicies = policies that name nothing: %+v, want empty policies dropped", got)
+		t.Errorf("HashPolicies = %+v, want empty policies dropped", got)
 	}
 }
 

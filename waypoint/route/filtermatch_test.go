@@ -103,9 +103,9 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 		t.Errorf("filter configs = %q, want %q", got, want)
 	}
 	if got := of("other", nil); got != nil {
-		t.Errorf("configs of an unknown filter = of a filter that is not there: %v, want nil", got)
+		t.Errorf("configs of an unknown filter = %v, want nil", got)
 	}
 	if cfg, _, err = Compile(rc, Options{}); err != nil || of("cors", nil) != nil {
-		t.Errorf("Compile() without filters = without filters: %+v, %v, want no filter configs", cfg, err)
+		t.Errorf("Compile() without filters = %+v, %v, want no filter configs", cfg, err)
 	}
 }

@@ -66,7 +66,7 @@ func TestConstantHeadersDoNotAllocate(t *testing.T) {
 	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	r.ApplyRequest(h, nil, rec)
 	if n := testing.AllocsPerRun(100, func() { r.ApplyRequest(h, nil, rec); r.ApplyResponse(h, nil, rec) }); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestHeaderRangeMatch(t *testing.T) {
 		"", "-", "+-1", "1.0", "0x1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1 2",
 	} {
 		if m.matchesValue(v) {
-			t.Errorf("matchesValue(%q is a number) = true, want false for a value that is not a number", v)
+			t.Errorf("matchesValue(%q) = true, want false for a value that is not a number", v)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func FuzzMatch(f *testing.F) {
 			rec := &telemetry.Record{RequestHeaders: h}
 			if r.Redirect != nil {
 				if l := r.Redirect.Location(h); !strings.Contains(l, "://") {
-					t.Errorf("Location() = location %q, want an absolute URL", l)
+					t.Errorf("Location() = %q, want an absolute URL", l)
 				}
 				continue
 			}
@@ -195,7 +195,7 @@ func FuzzMatch(f *testing.F) {
 				t.Errorf("path %q was rewritten to %q, want a leading slash", path, h.Path)
 			}
 			if h.Authority != authority && strings.ContainsAny(h.Authority, "\r\n") {
-				t.Errorf("rewritten authority = authority became %q, want no line breaks", h.Authority)
+				t.Errorf("rewritten authority = %q, want no line breaks", h.Authority)
 			}
 			r.ApplyResponse(&message.Head{Status: 200}, choice, rec)
 		}

@@ -244,7 +244,7 @@ func TestUnsupportedFormatOperatorInHitsAddendIsRejected(t *testing.T) {
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
 	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l},
 		Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
-		t.Errorf("CompileRateLimits() error = error %v, want errUnsupported", err)
+		t.Errorf("CompileRateLimits() error = %v, want errUnsupported", err)
 	}
 }
 
@@ -288,7 +288,7 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 		}
 	}
 	if s := cfg.VirtualHosts[0].Routes[0].Forward.RateLimits[0].Stage; s != 1 {
-		t.Errorf("Stage = stage %d, want 1", s)
+		t.Errorf("Stage = %d, want 1", s)
 	}
 	_, notes, err = compileYAML(t, strings.Replace(text, "stage: 1", "hits_addend: {number: 5}", 1))
 	if err != nil || len(notes) != 1 ||
@@ -314,8 +314,7 @@ func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 		}
 	}
 	if r := cfg.VirtualHosts[1].Routes[0]; !errors.Is(r.ConfigErr, errUnsupported) {
-		t.Errorf("ConfigErr for a virtual host's limit = a limit of the virtual host: %v, want errUnsupported",
-			r.ConfigErr)
+		t.Errorf("ConfigErr for a virtual host's limit = %v, want errUnsupported", r.ConfigErr)
 	}
 }
 

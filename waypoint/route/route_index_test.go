@@ -109,7 +109,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	}
 	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexPerRequestAttribute) != maxIndexedAttributes ||
 		len(f.unindexedRoutes) != maxIndexedAttributes {
-		t.Fatalf("index = finder %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
+		t.Fatalf("index = %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
 	}
 	for i := range 2 * maxIndexedAttributes {
 		h := newRequest("h", "/")

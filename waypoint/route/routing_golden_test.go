@@ -209,7 +209,7 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureSection) string {
 		default:
 			k, v, ok := strings.Cut(line, ": ")
 			if !ok {
-				t.Fatalf("fixture line no field: %q is not a header field", line)
+				t.Fatalf("fixture line %q is not a header field", line)
 			}
 			head.Fields.Append(k, unquote(v))
 		}
@@ -314,6 +314,6 @@ func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 	}
 	sort.Strings(names)
 	if len(names) < 5 {
-		t.Errorf("route names = only routes %q, want at least five", names)
+		t.Errorf("route names = %q, want at least five", names)
 	}
 }

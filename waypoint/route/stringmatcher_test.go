@@ -43,7 +43,7 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 		}
 	}
 	if matched < 1000 {
-		t.Errorf("only %d texts matched texts matched, want at least 1000", matched)
+		t.Errorf("%d texts matched, want at least 1000", matched)
 	}
 }
 

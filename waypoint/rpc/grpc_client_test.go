@@ -239,7 +239,7 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	l.release(nil)
 	l.cancel()
 	if n := w.resets.Load(); n != 0 {
-		t.Errorf("the stream was reset it was reset %d times times, want 0", n)
+		t.Errorf("the stream was reset %d times, want 0", n)
 	}
 }
 

@@ -232,7 +232,7 @@ func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 		}
 	}
 	if _, _, err := inspectHello(nil, 1); !errors.Is(err, io.EOF) {
-		t.Errorf("inspectHello() without data = a client that says nothing: %v, want EOF", err)
+		t.Errorf("inspectHello() without data = %v, want EOF", err)
 	}
 }
 

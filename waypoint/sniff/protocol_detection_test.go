@@ -68,7 +68,7 @@ func TestProtocolDetectionMatchesEnvoy(t *testing.T) {
 	}
 	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n",
 		1000); !errors.Is(err, errFirstLineTooLong) {
-		t.Errorf("detectProtocol() of a 70 KB line = a line of 70 KB: %v, want errFirstLineTooLong", err)
+		t.Errorf("detectProtocol() of a 70 KB line = %v, want errFirstLineTooLong", err)
 	}
 }
 
@@ -88,7 +88,7 @@ func FuzzProtocol(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		whole, read, err := detectProtocol(string(in), len(in)+1)
 		if !bytes.HasPrefix(in, read) {
-			t.Fatalf("detectProtocol() read %q is not what came, want a prefix of the input", read)
+			t.Fatalf("detectProtocol() read %q, want a prefix of the input", read)
 		}
 		if (err != nil) != (len(in) == 0 || errors.Is(err, errFirstLineTooLong)) {
 			t.Fatalf("detectProtocol() of %d bytes: error = %v, want one only for empty input or a long first line",

@@ -47,11 +47,11 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 		s.telemetryRecord.Start = time.Now()
 		_, _, _, err := s.connect(&compiled.TCPProxy{ConnectAttempts: 2}, c)
 		if err == nil || errors.Is(err, cluster.ErrCircuitBreakerOverflow) {
-			t.Errorf("connect error = not refused, but %v, want a refused connection", err)
+			t.Errorf("connect error = %v, want a refused connection", err)
 		}
 		_ = remote.Close()
 	}
 	if n := c.Stats.ConnectionsActive.Load(); n != 0 {
-		t.Errorf("ConnectionsActive = %d connections are counted, want 0", n)
+		t.Errorf("ConnectionsActive = %d, want 0", n)
 	}
 }

@@ -52,8 +52,7 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			if calls++; c.HasPassedAllNetworkFilters || c.LogFieldsToCollect != telemetry.WantReasons {
-				m.t.Errorf("connection in the filter = the filter sees %+v, want a first check that collects reasons",
-					c)
+				m.t.Errorf("connection in the filter = %+v, want a first check that collects reasons", c)
 			}
 			return nil
 		}))
@@ -192,8 +191,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 		m.client.send(hello)
 		if m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 			"after 500ms - denied"); m.accessLogRecords[0].RequestedServerName != "db.example" {
-			m.t.Errorf("logged server name = the record has %q, want db.example",
-				m.accessLogRecords[0].RequestedServerName)
+			m.t.Errorf("logged server name = %q, want db.example", m.accessLogRecords[0].RequestedServerName)
 		}
 	})
 	denied(true, func(m *testMesh) {

@@ -148,7 +148,7 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			if m.checkTranscriptsAndAccessLog("b"+resetTranscriptText, "a"+long+resetTranscriptText,
 				c.log); m.accessLogRecords[0].Failure.Limit != c.limit {
-				m.t.Errorf("logged limit = the limit was %v, want %v", m.accessLogRecords[0].Failure.Limit, c.limit)
+				m.t.Errorf("logged limit = %v, want %v", m.accessLogRecords[0].Failure.Limit, c.limit)
 			}
 		})
 	}
@@ -196,7 +196,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		"one, unless more are configured": func(m *testMesh) {
 			m.tunnelDelays[one] = -1
 			if m.startSession(); len(m.dialedPods) != 1 {
-				m.t.Errorf("dialed pods = asked %v, want one", m.dialedPods)
+				m.t.Errorf("dialed pods = %v, want one", m.dialedPods)
 			}
 		},
 		"the third one serves": func(m *testMesh) {
@@ -207,7 +207,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
 			m.startSession()
 			if m.checkTranscriptsAndAccessLog("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
-				m.t.Errorf("dialed pods = asked %v, want %v, %v and %v", m.dialedPods, one, two, three)
+				m.t.Errorf("dialed pods = %v, want %v, %v and %v", m.dialedPods, one, two, three)
 			}
 		},
 		"a connection ends a row of failures": func(m *testMesh) {
@@ -449,7 +449,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		down, up, from := &unwritableConn{}, &unwritableConn{}, fixedContentConn{reader: strings.NewReader(c.text)}
 		s := &Session{downstream: down, upstream: up}
 		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {
-			t.Errorf("unexpected error attributed to the other side: the other side is blamed: %v", err)
+			t.Errorf("unexpected error attributed to the other side: %v", err)
 		})
 		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
 			t.Errorf("%q: got %d and %d resets with %d bytes unread, want 1, 1 and %v",

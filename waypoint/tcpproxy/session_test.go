@@ -130,7 +130,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := io.ReadFull(client, word); err != nil || string(word) != "word" {
-			t.Errorf(`the client received the client hears %q, %v, want "word"`, word, err)
+			t.Errorf(`the client received %q, %v, want "word"`, word, err)
 		}
 	}
 	toServer := []compiled.WeightedCluster{{Name: "c"}}
@@ -155,7 +155,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 					_ = c.CloseWrite()
 				}()
 				if received, err := io.ReadAll(c); string(received) != "word" || err != nil {
-					t.Errorf(`the client received the client hears %q, %v, want "word"`, received, err)
+					t.Errorf(`the client received %q, %v, want "word"`, received, err)
 				}
 			}},
 		{
@@ -228,8 +228,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				}
 				<-done
 				if n, err := client.Read(make([]byte, 1)); err == nil {
-					t.Errorf("the client read the client hears %d bytes after the end bytes after the end, want an "+
-						"error", n)
+					t.Errorf("the client read %d bytes after the end, want an error", n)
 				}
 				r := &w.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
@@ -280,7 +279,7 @@ func TestClustersArePickedByWeight(t *testing.T) {
 		}
 	}
 	if got := pickWeightedCluster(&compiled.TCPProxy{}); got != "" {
-		t.Errorf(`pickWeightedCluster() without clusters = without clusters: %q, want ""`, got)
+		t.Errorf(`pickWeightedCluster() without clusters = %q, want ""`, got)
 	}
 }
 
@@ -353,12 +352,12 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		}
 		if result == nil {
 			if d := s.runFilters(chain); d != nil {
-				t.Errorf("runFilters() with the same checks = the same questions once more: %+v, want no denial", d)
+				t.Errorf("runFilters() with the same checks = %+v, want no denial", d)
 			}
 			if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{},
 				NetworkFilters: []filter.NetworkFilter{&fakeExtAuthzFilter{name: "third"}}}); d == nil ||
 				d.TerminationDetails != "policy_changed" {
-				t.Errorf("runFilters() with a new check = a new question: %+v, want policy_changed", d)
+				t.Errorf("runFilters() with a new check = %+v, want policy_changed", d)
 			}
 		}
 		env.Clusters.Close()

@@ -44,10 +44,10 @@ func TestDecodeAllFields(t *testing.T) {
 		t.Errorf("Decode() = %+v\nwant %+v", got, want)
 	}
 	if id := got.Identity(); id != "spiffe://example.org/ns/shop/sa/cart" {
-		t.Errorf("Identity() = identity %s, want spiffe://example.org/ns/shop/sa/cart", id)
+		t.Errorf("Identity() = %s, want spiffe://example.org/ns/shop/sa/cart", id)
 	}
 	if s := got.WorkloadType.String(); s != "cronjob" {
-		t.Errorf("WorkloadType = type %s, want cronjob", s)
+		t.Errorf("WorkloadType = %s, want cronjob", s)
 	}
 }
 
@@ -57,11 +57,10 @@ func TestDecodeAppliesDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if id := got.Identity(); id != "spiffe://cluster.local/ns/default/sa/default" {
-		t.Errorf("Identity() = identity %s, want spiffe://cluster.local/ns/default/sa/default", id)
+		t.Errorf("Identity() = %s, want spiffe://cluster.local/ns/default/sa/default", id)
 	}
 	if !got.Healthy || got.HostNetwork || got.WorkloadType != Deployment {
-		t.Errorf("Decode() = zero values mean something else: %+v, want a healthy Deployment without host networking",
-			got)
+		t.Errorf("Decode() = %+v, want a healthy Deployment without host networking", got)
 	}
 }
 
@@ -112,7 +111,7 @@ func FuzzDecode(f *testing.F) {
 		m := dynamicpb.NewMessage(desc)
 		if libErr := proto.Unmarshal(b, m); libErr != nil {
 			if err == nil {
-				t.Fatalf("Decode() succeeded, want protobuf's error: accepted, but protobuf says: %v", libErr)
+				t.Fatalf("Decode() succeeded, want protobuf's error: %v", libErr)
 			}
 			return
 		}
@@ -122,7 +121,7 @@ func FuzzDecode(f *testing.F) {
 				strings.HasPrefix(err.Error(), "addresses: ") {
 				return
 			}
-			t.Fatalf("Decode() failed for input that protobuf accepts: refused: %v", err)
+			t.Fatalf("Decode() failed for input that protobuf accepts: %v", err)
 		}
 		enum := func(name protoreflect.Name) int64 { return m.Get(desc.Fields().ByName(name)).Int() }
 		locality := m.Get(desc.Fields().ByName("locality")).Message()

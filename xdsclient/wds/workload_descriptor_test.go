@@ -77,7 +77,7 @@ func newWorkloadMessage(t testing.TB, fields map[string]any) *dynamicpb.Message 
 		}
 		fd := in.Descriptor().Fields().ByName(protoreflect.Name(name))
 		if fd == nil {
-			t.Fatalf("unknown field no field %q", name)
+			t.Fatalf("unknown field %q", name)
 		}
 		if !fd.IsList() {
 			in.Set(fd, protoreflect.ValueOf(value))

@@ -124,7 +124,7 @@ func TestApplyRejectsOnlyInvalidWorkloads(t *testing.T) {
 		t.Errorf("rejected:\n%s\nwant:\n%s", got, want)
 	}
 	if w := table.ByAddr(mustAddr("10.0.0.1")); w == nil || w.UID != "a" {
-		t.Errorf("ByAddr() of the valid workload = the good one: %v, want a", w)
+		t.Errorf("ByAddr() of the valid workload = %v, want a", w)
 	}
 	table.Apply(&xdsclient.Update{TypeURL: xdsclient.TypeWorkload, Removed: []string{"a"}})
 	if table.Len() != 0 {

@@ -106,10 +106,10 @@ func TestTableFollowsXDSStream(t *testing.T) {
 		return nil
 	})
 	if w := table.ByAddr(mustAddr("10.0.0.0")); w == nil || w.UID != wanted[0].GetName() {
-		t.Errorf("ByAddr(10.0.0.0) = a is %v, want %v", w, wanted[0].GetName())
+		t.Errorf("ByAddr(10.0.0.0) = %v, want %v", w, wanted[0].GetName())
 	}
 	if w := table.ByAddr(mustAddr("10.0.0.1")); w != nil {
-		t.Errorf("ByAddr(10.0.0.1) = b is %v, want nil", w)
+		t.Errorf("ByAddr(10.0.0.1) = %v, want nil", w)
 	}
 	cancel()
 	if err := <-done; err != nil && !errors.Is(err, context.Canceled) {

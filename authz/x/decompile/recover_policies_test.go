@@ -106,7 +106,7 @@ func TestDecompileRoundTrip(t *testing.T) {
 		}
 	}
 	if policies < 50 {
-		t.Errorf("tested only %d policies were tried policies, want at least 50", policies)
+		t.Errorf("tested %d policies, want at least 50", policies)
 	}
 }
 
@@ -132,7 +132,7 @@ func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 	} {
 		config := &httpv3.RBAC{}
 		if !json.Valid([]byte(text)) {
-			t.Fatalf("test case %s: not JSON is not valid JSON", name)
+			t.Fatalf("test case %s is not valid JSON", name)
 		}
 		if err := protojson.Unmarshal([]byte(text), config); err != nil {
 			t.Fatalf("parsing %s: %v", name, err)

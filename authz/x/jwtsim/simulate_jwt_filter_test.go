@@ -45,6 +45,6 @@ func TestAuthenticate(t *testing.T) {
 		Claims: map[string]any{"iss": "https://a", "aud": "shop", "scope": "x y", "roles": "z", "other": "x y"},
 	}, rules, now)
 	if got := fmt.Sprintf("%v %v %v", claims["scope"], claims["roles"], claims["other"]); got != "[x y] [z] x y" {
-		t.Errorf("claims scope, roles and other = lists with spaces between: %s, want [x y] [z] x y", got)
+		t.Errorf("claims scope, roles and other = %s, want [x y] [z] x y", got)
 	}
 }

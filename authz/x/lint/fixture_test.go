@@ -47,11 +47,11 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
 	has := func(f lint.Finding) bool { return f.RuleID == id }
 	if !slices.ContainsFunc(bad, has) {
-		t.Errorf("findings = not found; there are %v, want one of rule %v", bad, id)
+		t.Errorf("findings = %v, want one of rule %v", bad, id)
 	}
 	for _, f := range good {
 		if has(f) {
-			t.Errorf("unexpected finding in the good manifest: a false alarm: %v", f)
+			t.Errorf("unexpected finding in the good manifest: %v", f)
 		}
 	}
 	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
@@ -81,7 +81,7 @@ func TestEveryPolicyMisconfigurationHasLintRule(t *testing.T) {
 	for _, id := range istio.TrapIDs() {
 		if !slices.ContainsFunc(lint.AllRuleDefinitions(), func(r lint.RuleDefinition) bool { return r.ID == id }) &&
 			!slices.Contains(otherwise, id) {
-			t.Errorf("pitfall trap %s is no rule has no lint rule", id)
+			t.Errorf("pitfall %s has no lint rule", id)
 		}
 	}
 }

@@ -60,8 +60,8 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 				t.Fatal(err)
 			}
 			if covers && mb.Match(q) && !ma.Match(q) {
-				t.Fatalf("the first rule is reported to cover the second, but does not match said to cover, and does "+
-					"not: %v\n%v\n%v", &found.Queries[i], a.Constraints, b.Constraints)
+				t.Fatalf("the first rule is reported to cover the second, but does not match %v\n%v\n%v",
+					&found.Queries[i], a.Constraints, b.Constraints)
 			}
 			if reason != "" && mb.Match(q) {
 				t.Fatalf("the rule is reported as unmatchable (%s), but matches %v\n%v",

@@ -68,7 +68,7 @@ func TestFixesResolveFindings(t *testing.T) {
 		}
 	}
 	if len(made) < 12 {
-		t.Errorf("tested fixes = fixes of %v: the test says little, want at least 12 rules", made)
+		t.Errorf("tested fixes = %v, want at least 12 rules", made)
 	}
 }
 
@@ -112,7 +112,7 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 		out = append(out, string(d))
 	}
 	if !edited {
-		t.Fatalf("no document contains the object of finding %v is in no document", f)
+		t.Fatalf("no document contains the object of finding %v", f)
 	}
 	return strings.Join(out, "\n---\n")
 }
@@ -146,7 +146,7 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 		}
 		in[i] = replaceAtPath(t, in[i], at[1:], values)
 	default:
-		t.Fatalf("path %v leads nowhere does not exist in the manifest", at)
+		t.Fatalf("path %v does not exist in the manifest", at)
 	}
 	return in
 }

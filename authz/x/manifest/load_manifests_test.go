@@ -63,10 +63,10 @@ func TestLoadWalksDirectory(t *testing.T) {
 		t.Errorf(`loaded policies = %q, want "y z b m"`, got)
 	}
 	if len(set.IgnoredInputs) != 3 { // notes.txt, kustomization.yaml, cases.yaml
-		t.Errorf("IgnoredInputs = ignored: %v, want three", set.IgnoredInputs)
+		t.Errorf("IgnoredInputs = %v, want three", set.IgnoredInputs)
 	}
 	if p := set.Policies[1].FieldLocation("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
-		t.Errorf("FieldLocation() = at %s, want line 3 of a/z.yml", p)
+		t.Errorf("FieldLocation() = %s, want line 3 of a/z.yml", p)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 		Options{Stdin: iotest.ErrReader(errors.New("broken pipe"))})
 	var all Errors
 	if !errors.As(err, &all) || len(all) != 4 {
-		t.Fatalf("Load() error = got %v, want four errors", err)
+		t.Fatalf("Load() error = %v, want four errors", err)
 	}
 	for i, want := range []string{
 		"bad.json:3: document 1: invalid JSON", "empty: no manifests found", "none.yaml: no such file",
@@ -136,7 +136,7 @@ func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 		"{<<: *x, namespace: ns}\n"
 	_, err := Read([]SourceFile{{Name: "x.yaml", Data: []byte(merged)}}, Options{})
 	if err != nil {
-		t.Errorf("Read() with merge keys failed: merge keys: %v", err)
+		t.Errorf("Read() with merge keys failed: %v", err)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		if _, err := Load([]string{
 			writeFileTree(t, map[string]string{"p.yaml": buildPolicyYAMLWithName("one"), "wrong.yaml": text}),
 		}, Options{}); err == nil {
-			t.Errorf("%s: no error: Load() succeeded, want an error", name)
+			t.Errorf("%s: Load() succeeded, want an error", name)
 		}
 	}
 }
@@ -233,8 +233,7 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {
-		t.Errorf(`Load() with a conflicting policy = with another version of the policy: %v, want "conflicts with `+
-			`the definition at"`, err)
+		t.Errorf(`Load() with a conflicting policy = %v, want "conflicts with the definition at"`, err)
 	}
 }
 
@@ -260,8 +259,7 @@ func TestConflictingMeshConfigsLoadSeparately(t *testing.T) {
 	}
 	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})},
 		Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
-		t.Errorf(`Load() with a misspelled field = a mistake in what matters: %v, want "did you mean trustDomain?"`,
-			err)
+		t.Errorf(`Load() with a misspelled field = %v, want "did you mean trustDomain?"`, err)
 	}
 }
 
@@ -282,7 +280,7 @@ func TestKustomizationIsBuilt(t *testing.T) {
 		}
 	}
 	if built != 2 {
-		t.Errorf("the kustomization was built built %d times times, want 2", built)
+		t.Errorf("the kustomization was built %d times, want 2", built)
 	}
 }
 
@@ -321,7 +319,7 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	})
 	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "has only external resources") {
-		t.Errorf(`Load() error = got %v, want "has only external resources"`, err)
+		t.Errorf(`Load() error = %v, want "has only external resources"`, err)
 	}
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
@@ -330,6 +328,6 @@ func TestUnbuiltKustomizationErrors(t *testing.T) {
 	if _, err := set.ChooseTarget(TargetOptions{TargetName: "Service/shop/cart"}); err == nil ||
 		!strings.Contains(err.Error(), "Service/default/cart is, and "+
 			"a kustomization may change its namespace") {
-		t.Errorf("ChooseTarget() error = got %v, want a hint that a kustomization may change the namespace", err)
+		t.Errorf("ChooseTarget() error = %v, want a hint that a kustomization may change the namespace", err)
 	}
 }

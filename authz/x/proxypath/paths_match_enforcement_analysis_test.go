@@ -98,6 +98,6 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 		}
 	}
 	if counts[istio.ByZtunnel] < 50 || counts[istio.ByWaypoint] < 50 {
-		t.Errorf("cases by enforcer = %v: the test says little, want at least 50 each for ztunnel and waypoint", counts)
+		t.Errorf("cases by enforcer = %v, want at least 50 each for ztunnel and waypoint", counts)
 	}
 }

@@ -225,7 +225,7 @@ func TestReadLogServiceExports(t *testing.T) {
 			}
 			if got := fmt.Sprint(all[0].Method, all[0].Path, all[1].Method,
 				all[1].Path); got != "GET/cart/1?x=1POST/pay" {
-				t.Errorf("methods and paths = got %s, want GET/cart/1?x=1POST/pay", got)
+				t.Errorf("methods and paths = %s, want GET/cart/1?x=1POST/pay", got)
 			}
 			for _, e := range all {
 				if o, ok := e.ServiceObject(); !ok || o.Name != "cart" || e.Host != "cart:80" {
@@ -377,7 +377,7 @@ func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
 		paths = append(paths, op.Paths...)
 	}
 	if got := fmt.Sprint(paths); got != "[/api/cart /fruit/{*}]" {
-		t.Errorf("suggested paths = it allows %s, want /api/cart and one wildcard below /fruit", got)
+		t.Errorf("suggested paths = %s, want /api/cart and one wildcard below /fruit", got)
 	}
 }
 
@@ -421,7 +421,6 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 	}
 	if all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"},
 		"GET /adm\nGET /a"); len(all) != 1 || stats.UnparsedLines != 1 {
-		t.Errorf("readLog() with a truncated path = a path that was cut off: %+v, %+v, want one entry and one "+
-			"unparsed line", all, stats)
+		t.Errorf("readLog() with a truncated path = %+v, %+v, want one entry and one unparsed line", all, stats)
 	}
 }

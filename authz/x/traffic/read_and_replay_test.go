@@ -85,7 +85,7 @@ func TestReadLogFormats(t *testing.T) {
 				t.Errorf("entry = %+v, want GET cart:80/cart/1?x=1 to Service shop/cart", e)
 			}
 			if e.AttributesPresentInLog&c.lacks != 0 {
-				t.Errorf("entry has the attributes it has the %s, want them absent", e.AttributesPresentInLog&c.lacks)
+				t.Errorf("entry has the attributes %s, want them absent", e.AttributesPresentInLog&c.lacks)
 			}
 		})
 	}

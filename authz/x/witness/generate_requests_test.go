@@ -242,7 +242,7 @@ func TestGeneratedRequestsDetectPolicyChanges(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("no generated request detects the change; coverage: none of %v", found.Coverage)
+			t.Errorf("no generated request detects the change; coverage: %v", found.Coverage)
 		})
 	}
 }

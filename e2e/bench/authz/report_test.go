@@ -104,7 +104,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 		}
 	}
 	if missed != 2 {
-		t.Errorf("missed %d missed targets, want 2", missed)
+		t.Errorf("missed %d targets, want 2", missed)
 	}
 	// A report without benchmark results must not pass.
 	if _, err := (&Report{EngineBenchmarkOutput: []byte("PASS\n")}).CheckTargets(); err == nil {

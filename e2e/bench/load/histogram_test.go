@@ -39,6 +39,6 @@ func TestBucketsAreContiguous(t *testing.T) {
 func TestEmptyHistogram(t *testing.T) {
 	var h Histogram
 	if got := h.Quantile(0.99); got != 0 {
-		t.Errorf("Quantile(0.99) of an empty histogram = quantile of nothing is %v, want 0", got)
+		t.Errorf("Quantile(0.99) of an empty histogram = %v, want 0", got)
 	}
 }

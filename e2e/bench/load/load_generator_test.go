@@ -134,8 +134,7 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p90 := r.Latency.Quantile(0.9); p90 < 800*time.Millisecond {
-		t.Errorf("p90 = p90 is %v; the last requests had waited for more than a second, want at least 800ms of "+
-			"queueing", p90)
+		t.Errorf("p90 = %v, want at least 800ms of queueing", p90)
 	}
 }
 

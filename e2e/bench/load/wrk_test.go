@@ -23,7 +23,7 @@ func TestParseWrkOutput(t *testing.T) {
 		"short responses": before + "figures 1000 2000000 400000 0 0 150 900 1200\n",
 	} {
 		if _, err := k.parseOutput(out); err == nil {
-			t.Errorf("%s: no error: parseOutput() succeeded, want an error", name)
+			t.Errorf("%s: parseOutput() succeeded, want an error", name)
 		}
 	}
 }

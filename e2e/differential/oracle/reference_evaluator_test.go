@@ -59,7 +59,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 	}
 	for e, name := range oracle.EnvoyDeviationDescriptions {
 		if changed[e] == 0 {
-			t.Errorf("no generated pair exercises the exception no pair shows the exception: %s", name)
+			t.Errorf("no generated pair exercises the exception %s", name)
 		}
 	}
 }

@@ -13,7 +13,7 @@ func listenerByName(t *testing.T, name string) *pair.EnvoyListener {
 	t.Helper()
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == name })
 	if i < 0 {
-		t.Fatalf("unknown listener no listener %s", name)
+		t.Fatalf("unknown listener %s", name)
 	}
 	return &pair.EnvoyListeners[i]
 }
@@ -74,7 +74,7 @@ func TestToAuthzRequest(t *testing.T) {
 		t.Error(`Header("x-a", 2) found a third value, want two`)
 	}
 	if v, ok := view.FilterState.FilterState(authz.PeerPrincipal); !ok || v != "spiffe://x" {
-		t.Errorf("peer principal = principal %q, want spiffe://x", v)
+		t.Errorf("peer principal = %q, want spiffe://x", v)
 	}
 	r.RequestTarget = "/%00"
 	if _, ok := r.ToAuthzRequest(c, 80); ok {

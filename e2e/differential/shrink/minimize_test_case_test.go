@@ -34,7 +34,7 @@ func TestShrink(t *testing.T) {
 		shrunk++
 		got, err := shrink.Shrink(p, 50, func(candidates []shrink.PolicyRequestPair) (int, error) {
 			if len(candidates) > 50 {
-				t.Errorf("got %d candidates at once candidates in one batch, want at most 50", len(candidates))
+				t.Errorf("got %d candidates in one batch, want at most 50", len(candidates))
 			}
 			for i, c := range candidates {
 				if faulty(c) {
@@ -56,7 +56,7 @@ func TestShrink(t *testing.T) {
 		}
 	}
 	if shrunk < 5 {
-		t.Errorf("shrank only %d pairs to shrink pairs, want at least 5", shrunk)
+		t.Errorf("shrank %d pairs, want at least 5", shrunk)
 	}
 }
 

@@ -143,8 +143,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	left := c.recvWindow.availableBytes + c.recvWindow.bytesAwaitingWindowUpdate
 	c.mu.Unlock()
 	if left != ConnWindowBytes {
-		t.Errorf("%d bytes have not been given back bytes of the window were not released, want 0",
-			ConnWindowBytes-left)
+		t.Errorf("%d bytes of the window were not released, want 0", ConnWindowBytes-left)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestPortsAreDistinct(t *testing.T) {
 	}
 	slices.Sort(all)
 	if distinct := len(slices.Compact(all)); distinct != 500 {
-		t.Errorf("got %d different ports of 500 distinct ports, want 500", distinct)
+		t.Errorf("got %d distinct ports, want 500", distinct)
 	}
 }
 

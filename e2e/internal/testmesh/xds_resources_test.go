@@ -51,7 +51,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 		"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
 	} {
 		if strings.Contains(string(text), no) {
-			t.Errorf("the bootstrap contains %s is still there, want it omitted", no)
+			t.Errorf("the bootstrap contains %s, want it omitted", no)
 		}
 	}
 	for _, yes := range []string{
@@ -59,7 +59,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 		"127.0.0.2:8080",
 	} {
 		if !strings.Contains(string(text), yes) {
-			t.Errorf("the bootstrap does not contain %s is missing", yes)
+			t.Errorf("the bootstrap does not contain %s", yes)
 		}
 	}
 }

@@ -63,6 +63,6 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := net.IP(to.Multiaddr[4:8]); !got.Equal(net.IPv4(10, 96, 0, 1)) {
-		t.Errorf("original destination = it was to go to %v, want 10.96.0.1", got)
+		t.Errorf("original destination = %v, want 10.96.0.1", got)
 	}
 }

@@ -28,11 +28,11 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
-		t.Errorf(`initial file contents = first files: %q, want "onet"`, got)
+		t.Errorf(`initial file contents = %q, want "onet"`, got)
 	}
 	link, err := os.Readlink(filepath.Join(dir, volumeDataSymlink))
 	if err != nil || link != "..1" {
-		t.Errorf("Readlink(..data) = ..data -> %q, %v, want ..1", link, err)
+		t.Errorf("Readlink(..data) = %q, %v, want ..1", link, err)
 	}
 
 	// Writing the same contents again keeps the version, and different contents
@@ -42,17 +42,17 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Fatal(err)
 	}
 	if link, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)); link != "..1" {
-		t.Errorf("version after an identical update = an update without change made version %s, want ..1", link)
+		t.Errorf("version after an identical update = %s, want ..1", link)
 	}
 	if err := writeVolumeAtomically(dir, volumeFileContentsByPath{"root.pem": []byte("two"), "sub/token": []byte("t")},
 		3); err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem"); got != "two" {
-		t.Errorf(`root.pem after the update = after the update: %q, want "two"`, got)
+		t.Errorf(`root.pem after the update = %q, want "two"`, got)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "..1")); !os.IsNotExist(err) {
-		t.Errorf("Stat() of the old version = the old version is still there: %v, want ErrNotExist", err)
+		t.Errorf("Stat() of the old version = %v, want ErrNotExist", err)
 	}
 }
 
@@ -74,11 +74,11 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 
 	got, err := source.read(ctx, configMap("root", false))
 	if err != nil || string(got["root-cert.pem"]) != "PEM" || len(got) != 2 {
-		t.Errorf("read() of the whole ConfigMap = whole ConfigMap: %v, %v, want both keys", got, err)
+		t.Errorf("read() of the whole ConfigMap = %v, %v, want both keys", got, err)
 	}
 	got, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "other", Path: "a/b"}))
 	if err != nil || string(got["a/b"]) != "o" || len(got) != 1 {
-		t.Errorf("read() of one key = picked key: %v, %v, want only a/b", got, err)
+		t.Errorf("read() of one key = %v, %v, want only a/b", got, err)
 	}
 	if _, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "none", Path: "x"})); err == nil {
 		t.Error("read() of a missing key succeeded, want an error")
@@ -87,10 +87,10 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 		t.Error("read() of a missing ConfigMap succeeded, want an error")
 	}
 	if got, err = source.read(ctx, configMap("gone", true)); err != nil || len(got) != 0 {
-		t.Errorf("read() of a missing optional ConfigMap = optional ConfigMap: %v, %v, want no files", got, err)
+		t.Errorf("read() of a missing optional ConfigMap = %v, %v, want no files", got, err)
 	}
 	if got, err = source.read(ctx, corev1.VolumeSource{}); err != nil || got != nil {
-		t.Errorf("read() of an empty volume = empty volume: %v, %v, want nil", got, err)
+		t.Errorf("read() of an empty volume = %v, %v, want nil", got, err)
 	}
 	if _, err = source.read(ctx, corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{}}); err == nil {
 		t.Error("read() of a hostPath volume succeeded, want an error")

@@ -179,7 +179,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	_ = resp.Body.Close() // the body is empty
 	if resp.StatusCode != http.StatusTeapot {
-		t.Errorf("status = status %s, want 418", resp.Status)
+		t.Errorf("status = %s, want 418", resp.Status)
 	}
 	if authority, peers := <-authorities,
 		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {

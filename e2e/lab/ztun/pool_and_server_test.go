@@ -89,14 +89,14 @@ func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 			}
 			body, err := io.ReadAll(resp.Body)
 			if err != nil || string(body) != "POST hello" {
-				t.Fatalf(`response body = answer %q, %v, want "POST hello"`, body, err)
+				t.Fatalf(`response body = %q, %v, want "POST hello"`, body, err)
 			}
 			_ = resp.Body.Close() // the body has been read
 		}
 	}
 	// One reused tunnel and three short ones.
 	if peers := s.PeerIdentities(); len(peers) != 4 || peers[0] != clientSPIFFEID {
-		t.Errorf("PeerIdentities() = the server saw %q, want four, starting with the client", peers)
+		t.Errorf("PeerIdentities() = %q, want four, starting with the client", peers)
 	}
 	if _, all := p.ConnCounts(); all != 1 {
 		t.Errorf("%d connections for one client, want 1", all)
@@ -233,7 +233,7 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := io.ReadFull(c, buffer); err != nil || string(buffer) != "ping" {
-			t.Errorf(`echo = echo %q, %v, want "ping"`, buffer, err)
+			t.Errorf(`echo = %q, %v, want "ping"`, buffer, err)
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)

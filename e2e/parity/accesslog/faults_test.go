@@ -360,8 +360,7 @@ func readFaultCases(t *testing.T) (all []faultCase) {
 		if line := lines.Text(); line != "" && !strings.HasPrefix(line, "#") {
 			parts := strings.Split(line, " | ")
 			if len(parts) != 4 {
-				t.Fatalf("testdata/faults.txt: got line testdata/faults.txt: %q is not “name | kind | what | flags”, "+
-					`want "name | kind | what | flags"`, line)
+				t.Fatalf(`testdata/faults.txt: got line %q, want "name | kind | what | flags"`, line)
 			}
 			all = append(all, faultCase{parts[0], parts[1], parts[2], parts[3]})
 		}
@@ -563,7 +562,7 @@ func logEntriesByPort(t *testing.T, s *sidebyside.ProxyUnderTest) map[int]jsonOb
 	for _, line := range readLogLines(t, logFile(s)) {
 		var o jsonObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
-			t.Fatalf("log line is not JSON: not JSON: %v: %s", err, line)
+			t.Fatalf("log line is not JSON: %v: %s", err, line)
 		}
 		n, _ := o["port"].(float64)
 		port := int(n)

@@ -187,7 +187,7 @@ func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebysid
 		for _, line := range lines {
 			f := strings.Split(line, "\t")
 			if len(f) != 4 || outcomes[f[0]].ObservedValues == nil {
-				t.Fatalf("log line = log line %q, want four fields and a known request ID", line)
+				t.Fatalf("log line = %q, want four fields and a known request ID", line)
 			}
 			v := outcomes[f[0]].ObservedValues
 			v["details"], v["flags"], v["metadata"] = f[1], f[2], f[3]

@@ -148,7 +148,7 @@ func (i tokenIssuer) expandPlaceholders(t *testing.T, text string, tokens map[st
 			return i.jwks(t, names)
 		}
 		if tokens[s] == "" {
-			t.Fatalf("unknown token no token %q", s)
+			t.Fatalf("unknown token %q", s)
 		}
 		return tokens[s]
 	})

@@ -49,8 +49,7 @@ func TestCheckAndExplainAgree(t *testing.T) {
 	}
 	for _, decision := range []string{"ALLOW", "DENY", "DEPENDS"} {
 		if decisions[decision] < 10 {
-			t.Errorf("decisions in 600 meshes = of 600 meshes %v: the test says little, want at least 10 of each",
-				decisions)
+			t.Errorf("decisions in 600 meshes = %v, want at least 10 of each", decisions)
 		}
 	}
 }

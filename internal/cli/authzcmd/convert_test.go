@@ -52,7 +52,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 			}
 		}
 		if policies == 0 {
-			t.Errorf("%s: no policies in it has no policies, want at least one", file)
+			t.Errorf("%s has no policies, want at least one", file)
 		}
 		firstPolicies := mustRunAuthz(t, nil, "convert", "-f", file)
 		filters := mustRunAuthz(t, firstPolicies, "convert", "-f", "-")

@@ -74,7 +74,7 @@ func TestLintSARIFOutput(t *testing.T) {
 		}
 	}
 	if !levels["error"] || !levels["note"] {
-		t.Errorf("levels = levels %v, want error and note", levels)
+		t.Errorf("levels = %v, want error and note", levels)
 	}
 	writeFile(t, "good.yaml", strings.ReplaceAll(flawedPolicyYAML, `["/dex/**", "/a", "/a*"]`,
 		`[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])

@@ -61,7 +61,7 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	}
 	for _, kind := range []string{"ALLOW", "DENY", "DEPENDS", "replay", "diff", "program"} {
 		if counts[kind] < 15 {
-			t.Errorf("decision counts = %v: the test says little, want at least 15 of each", counts)
+			t.Errorf("decision counts = %v, want at least 15 of each", counts)
 		}
 	}
 }

@@ -157,7 +157,7 @@ func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	for _, r := range mustPlan(t, Options{SendAllRequests: true, ServiceAccounts: accounts}).Requests {
 		client := strings.Split(r.Query.ClientIdentity, "/")
 		if !slices.Contains(accounts, client[2]+"/"+client[4]) {
-			t.Errorf("planned client = %s is asked for, want one of %v", r.Query.ClientIdentity, accounts)
+			t.Errorf("planned client = %s, want one of %v", r.Query.ClientIdentity, accounts)
 		}
 		if r.ExpectAllowed {
 			allowed++

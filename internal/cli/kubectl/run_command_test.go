@@ -38,7 +38,7 @@ func TestInvocationsDoNotShareArguments(t *testing.T) {
 	first := c.withArgs([]string{"get"})
 	c.withArgs([]string{"delete"})
 	if first[1] != "get" {
-		t.Errorf("arguments of the first invocation = the first invocation became %q, want them unchanged", first)
+		t.Errorf("arguments of the first invocation = %q, want them unchanged", first)
 	}
 }
 

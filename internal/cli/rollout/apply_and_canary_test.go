@@ -203,12 +203,12 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	steps, _, err := DeleteSteps(f, "waypoint")
 	if got := loses(f, steps); err != nil ||
 		!strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
-		t.Errorf("unenforced policies after deleting the namespace's waypoint = the namespace's waypoint is deleted, "+
-			"and loses %s, %v, want shop/read for shop/cart", got, err)
+		t.Errorf("unenforced policies after deleting the namespace's waypoint = %s, %v, want shop/read for shop/cart",
+			got, err)
 	}
 	if got := mutatingCommands(steps); !strings.Contains(got,
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
-		t.Errorf("commands:\nthe namespace's label stays:\n%s\nwant the namespace's label removed", got)
+		t.Errorf("commands:\n%s\nwant the namespace's label removed", got)
 	}
 	steps, _, err = Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
@@ -218,8 +218,7 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 	steps, _, err = Apply(f,
 		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
-		t.Errorf("unenforced policies of a waypoint that stops serving Services = the waypoint no longer takes what "+
-			"is sent to Services, which loses %s, %v, want shop/read", got, err)
+		t.Errorf("unenforced policies of a waypoint that stops serving Services = %s, %v, want shop/read", got, err)
 	}
 }
 
@@ -271,7 +270,7 @@ kubectl label service cart -n shop --overwrite istio.io/use-waypoint=cart-waypoi
 kubectl label service all -n shop --overwrite istio.io/use-waypoint=cart-waypoint
 until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done
 until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
-		t.Errorf("commands:\ngot\n%s\nwant:\n%v", strings.Join(got, "\n"), want)
+		t.Errorf("commands:\n%s\nwant:\n%v", strings.Join(got, "\n"), want)
 	}
 	if !strings.Contains(steps[0].StdinManifest, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") ||
 		!strings.Contains(notes[0], "also selects pods of service "+

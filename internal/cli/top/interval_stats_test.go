@@ -57,7 +57,7 @@ func TestIntervalStatsTable(t *testing.T) {
            50          557  allowed by ALLOW shop/read
 `
 	if got := w.Table(20); got != want {
-		t.Errorf("Table(20) =\ngot\n%s\nwant:\n%v", got, want)
+		t.Errorf("Table(20) =\n%s\nwant:\n%v", got, want)
 	}
 	const short = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
 
@@ -70,7 +70,7 @@ func TestIntervalStatsTable(t *testing.T) {
                             … and 2 more
 `
 	if got := w.Table(1); got != short {
-		t.Errorf("Table(1) =\ngot\n%s\nwant:\n%v", got, short)
+		t.Errorf("Table(1) =\n%s\nwant:\n%v", got, short)
 	}
 	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 ||
 		w.Routes[0].P50LatencyMillis != 1 ||
@@ -107,6 +107,6 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
            0            7    10s ago   a.shop  no_route: no rule is for the request's path
 `
 	if got := w.Table(20); !strings.HasSuffix(got, want) {
-		t.Errorf("Table(20) =\ngot\n%s\nwant:\n%v", got, want)
+		t.Errorf("Table(20) =\n%s\nwant:\n%v", got, want)
 	}
 }

@@ -57,8 +57,7 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(resp.GetCertChain()) != 2 || resp.GetCertChain()[1] != string(c.RootPEM()) {
-		t.Fatalf("the chain has the chain is leaf and root: %d elements certificates, want the leaf and the root",
-			len(resp.GetCertChain()))
+		t.Fatalf("the chain has %d certificates, want the leaf and the root", len(resp.GetCertChain()))
 	}
 	block, _ := pem.Decode([]byte(resp.GetCertChain()[0]))
 	leaf, err := x509.ParseCertificate(block.Bytes)
@@ -69,7 +68,7 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 		t.Errorf("issued to %v, want %s", leaf.URIs, waypointIdentity)
 	}
 	if left := time.Until(leaf.NotAfter); left > time.Hour || left < 59*time.Minute {
-		t.Errorf("the certificate is valid for valid for %s, asked for 1h, want 1h", left)
+		t.Errorf("the certificate is valid for %s, want 1h", left)
 	}
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.RootCertPool(),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
@@ -84,10 +83,10 @@ func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	}
 	good := newCSRRequest(t, waypointIdentity)
 	if _, err := c.CreateCertificate(context.Background(), good); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("CreateCertificate() without a token = no token: %v, want Unauthenticated", err)
+		t.Errorf("CreateCertificate() without a token = %v, want Unauthenticated", err)
 	}
 	if _, err := c.CreateCertificate(withToken("made up"), good); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("CreateCertificate() with an unknown token = unknown token: %v, want Unauthenticated", err)
+		t.Errorf("CreateCertificate() with an unknown token = %v, want Unauthenticated", err)
 	}
 	block, _ := pem.Decode([]byte(good.GetCsr()))
 	block.Bytes[len(block.Bytes)-1] ^= 1 // corrupt the signature

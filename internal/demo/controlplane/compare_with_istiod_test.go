@@ -83,7 +83,7 @@ func TestXDSResourcesMatchIstiod(t *testing.T) {
 		for name, w := range want {
 			g := got[typeURL][name]
 			if g == nil {
-				t.Errorf("the demo lacks the resource %s %s: missing", typeURL, name)
+				t.Errorf("the demo lacks the resource %s %s", typeURL, name)
 				continue
 			}
 			if !equalAsJSON(t, g, w) {

@@ -53,7 +53,7 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 		}
 		synctest.Wait()
 		if f.controller.concurrencyLimit < 8 || f.controller.concurrencyLimit > 40 {
-			t.Errorf("concurrency limit = the limit is %v, want 8 to 40", f.controller.concurrencyLimit)
+			t.Errorf("concurrency limit = %v, want 8 to 40", f.controller.concurrencyLimit)
 		}
 		if served < 7_000 || rejected < 7_000 {
 			t.Errorf("served %d and rejected %d requests, want at least 7000 of each", served, rejected)
@@ -61,7 +61,7 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if f.controller.inFlightRequests != 0 {
-			t.Errorf("%v are still under way requests are in flight, want 0", f.controller.inFlightRequests)
+			t.Errorf("%v requests are in flight, want 0", f.controller.inFlightRequests)
 		}
 	})
 }
@@ -83,6 +83,6 @@ func TestFastServiceReachesMaxLimit(t *testing.T) {
 		g.release(now.Add(-5*time.Millisecond), now, true)
 	}
 	if g.concurrencyLimit != 50 {
-		t.Errorf("concurrency limit = the limit is %v, want 50", g.concurrencyLimit)
+		t.Errorf("concurrency limit = %v, want 50", g.concurrencyLimit)
 	}
 }

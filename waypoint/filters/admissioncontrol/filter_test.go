@@ -66,15 +66,15 @@ func TestRejectsUntilFailuresExpire(t *testing.T) {
 			return n
 		}
 		if n := countRejected(200); n != 0 {
-			t.Errorf("rejected %d of a good service requests to a healthy service, want 0", n)
+			t.Errorf("rejected %d requests to a healthy service, want 0", n)
 		}
 		time.Sleep(11 * time.Second)
 		if n := countRejected(503); n < 500 || n > 900 {
-			t.Errorf("rejected %d of a bad one requests to a failing service, want 500 to 900", n)
+			t.Errorf("rejected %d requests to a failing service, want 500 to 900", n)
 		}
 		time.Sleep(11 * time.Second)
 		if n := countRejected(404); n != 0 {
-			t.Errorf("rejected %d of one that is well again requests after the failures expired, want 0", n)
+			t.Errorf("rejected %d requests after the failures expired, want 0", n)
 		}
 	})
 }

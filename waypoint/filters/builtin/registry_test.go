@@ -88,12 +88,11 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 	for _, n := range report.Notes {
-		t.Errorf("unexpected warning about note: %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about %s: %s", n.ResourceKindAndName, n.Text)
 	}
 	outerChain := p.Listeners[0].Chain
 	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
-		t.Fatalf("filters of connect_terminate = connect_terminate has %s, want peer metadata and connect_authority",
-			got)
+		t.Fatalf("filters of connect_terminate = %s, want peer metadata and connect_authority", got)
 	}
 	internalListener := p.Clusters["main_internal"].InternalListener
 	if internalListener == nil {
@@ -130,12 +129,12 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	c := tunnel(vip + ":5000")
 	chain := internalListener.Lookup("", c.LocalAddr).ForProtocol(compiled.HTTP11)
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
-		t.Fatalf("chain for port 5000 = port 5000 leads to %q, want the HTTP chain of the VIP", chain.Name)
+		t.Fatalf("chain for port 5000 = %q, want the HTTP chain of the VIP", chain.Name)
 	}
 	if got := httpFilterNames(chain); got !=
 		"envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors "+
 			"waypoint_upstream_peer_metadata istio.stats" {
-		t.Errorf("HTTP filters = the chain has %s, want rbac, grpc_stats, fault, cors, peer metadata and stats", got)
+		t.Errorf("HTTP filters = %s, want rbac, grpc_stats, fault, cors, peer metadata and stats", got)
 	}
 	for method, want := range map[string]string{"GET": "", "POST": "rbac_access_denied_matched_policy[none]"} {
 		x := NewExchangeOnConn(c, method, "/hello")
@@ -167,10 +166,10 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		}
 	}
 	if denied != "rbac_access_denied_matched_policy[none]" {
-		t.Errorf("TCP denial details = TCP: %q, want rbac_access_denied_matched_policy[none]", denied)
+		t.Errorf("TCP denial details = %q, want rbac_access_denied_matched_policy[none]", denied)
 	}
 	if c.ClientWorkload != sampleClientWorkload {
-		t.Errorf("ClientWorkload = the client is %+v, want the sample client", c.ClientWorkload)
+		t.Errorf("ClientWorkload = %+v, want the sample client", c.ClientWorkload)
 	}
 
 	var text strings.Builder

@@ -187,7 +187,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	}
 	if all := r.eventLog.Summaries(); len(all) != 1 || all[0].Count != 2 ||
 		!strings.Contains(fmt.Sprint(all[0].LatestSampleEvent), "sa/front exceeded the rate limit trial") {
-		t.Errorf("events = got the events %+v, want two dry-run events for sa/front", all)
+		t.Errorf("events = %+v, want two dry-run events for sa/front", all)
 	}
 	runtime.KeepAlive(f)
 }

@@ -83,7 +83,7 @@ func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 	}
 	callFinishOnFilters(chain, x)
 	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
-		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
+		t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 	}
 }
 
@@ -168,8 +168,8 @@ func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 		buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`),
 	}
 	if _, h := roundTrip(t, both, "zstd,gzip", 1000); headerValue(h, "content-encoding") != "gzip" {
-		t.Errorf("encoding for two preferred codings = of two that are preferred, %q is taken and not the client's "+
-			"last, want the client's last, gzip", headerValue(h, "content-encoding"))
+		t.Errorf("encoding for two preferred codings = %q, want the client's last, gzip",
+			headerValue(h, "content-encoding"))
 	}
 	prefers := []filter.HTTPFilter{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
 	if _, h := roundTrip(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || headerValue(h, "content-encoding") != "zstd" {
@@ -231,8 +231,7 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	f.Request(x)
 	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
 	if f.(filter.ResponseHeaderFilter).Response(x); x.Response.Fields.Len() > 0 {
-		t.Errorf("response headers with the filter disabled on the route = where the route turns it off: %v, want none",
-			x.Response.Fields.All())
+		t.Errorf("response headers with the filter disabled on the route = %v, want none", x.Response.Fields.All())
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")

@@ -21,7 +21,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	}
 	d := connect(3)
 	if d == nil || d.TerminationDetails != "over_connection_limit" || d.CloseDelay.Seconds() != 1 {
-		t.Fatalf("third Connect() = the third: %+v, want over_connection_limit with a delay of 1s", d)
+		t.Fatalf("third Connect() = %+v, want over_connection_limit with a delay of 1s", d)
 	}
 	end(1)
 	if connect(4) == nil {

@@ -181,7 +181,7 @@ func TestOriginMatchers(t *testing.T) {
 func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	for _, m := range []string{`{"custom":{"name":"x"}}`, `{"safe_regex":{"regex":"("}}`} {
 		if _, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+m+`]}`)); err == nil {
-			t.Errorf("compiling %s compiled succeeded, want an error", m)
+			t.Errorf("compiling %s succeeded, want an error", m)
 		}
 	}
 	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{},

@@ -215,7 +215,7 @@ func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 			t.Errorf(`%s: Read = %q, %v, want "event"`, c.name, p[:n], err)
 		}
 		if budget.HeldBytes() == 0 {
-			t.Errorf("%s: no memory is reserved: HeldBytes() = 0, want a reservation", c.name)
+			t.Errorf("%s: HeldBytes() = 0, want a reservation", c.name)
 		}
 		if callbacks.EndRequest(); budget.HeldBytes() != 0 {
 			t.Errorf("%s: %d bytes are still reserved, want 0", c.name, budget.HeldBytes())

@@ -21,6 +21,6 @@ func TestUnmatchedRequestsDoNotAllocate(t *testing.T) {
 			t.Fatal("Request() did not return Continue")
 		}
 	}); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }

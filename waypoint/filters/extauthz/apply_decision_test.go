@@ -112,7 +112,7 @@ func TestAllowedQueryCharacters(t *testing.T) {
 			strict.WriteString(s)
 		}
 		if isQuerySafe(s) != isQuerySafe("a"+s) || needsNoURLEncoding(s) != needsNoURLEncoding("a"+s) {
-			t.Errorf("the result for it matters where %q stands depends on its position, want the same result", s)
+			t.Errorf("the result for %q depends on its position, want the same result", s)
 		}
 	}
 	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +

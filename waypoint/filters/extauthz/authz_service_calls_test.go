@@ -226,8 +226,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 	checks := make(chan string, 1)
 	w := newHTTPTestEnv(t, func(_ http.ResponseWriter, r *http.Request) {
 		if te := r.Header.Get("te"); te != "" {
-			t.Errorf("the service received te: the service gets te: %s, which is about the client's connection, want "+
-				"no hop-by-hop header", te)
+			t.Errorf("the service received te: %s, want no hop-by-hop header", te)
 		}
 		checks <- fmt.Sprintf("%s %q %q %q", r.RequestURI, r.Header.Values("x-a"), r.Header.Values("traceparent"),
 			r.Header.Values("x-envoy-expected-rq-timeout-ms"))

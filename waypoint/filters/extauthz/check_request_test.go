@@ -237,10 +237,10 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthz{}} {
 		if _, err := NewNetworkFilterCompiler(o).New("authz", other); err == nil {
-			t.Errorf("New() with a %T makes a filter of connections config succeeded, want an error", other)
+			t.Errorf("New() with a %T config succeeded, want an error", other)
 		}
 		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(other); err == nil {
-			t.Errorf("NewPerRouteConfig(%T is taken at a route) succeeded, want an error", other)
+			t.Errorf("NewPerRouteConfig(%T) succeeded, want an error", other)
 		}
 	}
 	if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {

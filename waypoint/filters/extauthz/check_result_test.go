@@ -114,7 +114,7 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 			t.Errorf("%s: over HTTP the service gets %q, want %q", c.config, received.Load(), c.want)
 		}
 		if w.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
-			t.Fatalf("%s: over gRPC it does not pass: Request() over gRPC stopped, want Continue", c.config)
+			t.Fatalf("%s: Request() over gRPC stopped, want Continue", c.config)
 		}
 		checks := w.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got !=
@@ -153,11 +153,10 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		w.setResponse(`{"ok_response":{}}`)
 		x.Request.Path = "/second"
 		if f.Request(x) != filter.Continue || cookie() != "" {
-			t.Errorf("%s: the second client gets the first one's cookie: the second request stopped or got the first "+
-				"one's cookie, want neither", name)
+			t.Errorf("%s: the second request stopped or got the first one's cookie, want neither", name)
 		}
 		if x.FilterPrivateData(f) != nil {
-			t.Errorf("%s: something is left of the request: private data remains after the request, want none", name)
+			t.Errorf("%s: private data remains after the request, want none", name)
 		}
 	}
 }
@@ -224,8 +223,7 @@ func TestRouteDisablesFilter(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if f.Request(x) != filter.Continue || len(w.requests()) != 0 {
-		t.Errorf("Request() on a disabled route made the service is asked %d times checks, want Continue and none",
-			len(w.requests()))
+		t.Errorf("Request() on a disabled route made %d checks, want Continue and none", len(w.requests()))
 	}
 	if f.Request(New("GET", "/")) != filter.Stop {
 		t.Error("Request() on another route continued, want Stop")
@@ -243,8 +241,7 @@ func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("config %q: Request() = %v, want %v", config, got, want)
 		} else if got == filter.Stop && x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
-			t.Errorf("%s: refused for another reason: the reply has other details, want %v",
-				config, responseCodeDetailsInvalid)
+			t.Errorf("%s: the reply has other details, want %v", config, responseCodeDetailsInvalid)
 		}
 	}
 }

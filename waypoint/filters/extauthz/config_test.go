@@ -76,7 +76,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthzPerRoute{}, &networkv3.ExtAuthz{}} {
 		if _, err := NewHTTPFilterCompiler(o).New("authz", other); err == nil {
-			t.Errorf("New() with a %T makes a filter config succeeded, want an error", other)
+			t.Errorf("New() with a %T config succeeded, want an error", other)
 		}
 	}
 	for config, want := range map[string]string{

@@ -239,7 +239,7 @@ func TestShadowMode(t *testing.T) {
 	x := New("GET", "/")
 	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
 		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
-		t.Errorf("recorded decision for an invalid response = an answer that cannot be obeyed: %+v, want Stop with %v",
+		t.Errorf("recorded decision for an invalid response = %+v, want Stop with %v",
 			x.Record.Authz, responseCodeDetailsInvalid)
 	}
 
@@ -249,7 +249,7 @@ func TestShadowMode(t *testing.T) {
 	c := New("GET", "/").Conn
 	f.Connect(c)
 	if d := c.PendingExtAuthzChecks[0].CallService(t.Context()); d != nil {
-		t.Errorf("CallService() in shadow mode = a connection: %+v, want no denial", d)
+		t.Errorf("CallService() in shadow mode = %+v, want no denial", d)
 	}
 
 	ended, stop := context.WithCancel(t.Context())
@@ -290,7 +290,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	for _, path := range []string{"/long", "/cut"} {
 		x := New("GET", path)
 		if f.Request(x) != filter.Stop {
-			t.Errorf("%s: it passes: Request() did not return Stop, want the request stopped", path)
+			t.Errorf("%s: Request() did not return Stop, want the request stopped", path)
 		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusUnauthorized ||
 			r.ResponseCodeDetails != responseCodeDetailsDenied {
 			t.Errorf("%s: reply = %+v, want 401 with %v", path, r, responseCodeDetailsDenied)
@@ -358,7 +358,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
-		t.Fatalf("Connect() queued %d questions checks, want 1 and no denial", len(c.PendingExtAuthzChecks))
+		t.Fatalf("Connect() queued %d checks, want 1 and no denial", len(c.PendingExtAuthzChecks))
 	}
 	q := c.PendingExtAuthzChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)
@@ -382,7 +382,7 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 		t.Errorf("CallService() = %+v, want no denial", d)
 	}
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
-		t.Errorf("source principal in the check = the service gets to know %q, want %q", p, Principal)
+		t.Errorf("source principal in the check = %q, want %q", p, Principal)
 	}
 	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.DeduplicationKey}
 	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {

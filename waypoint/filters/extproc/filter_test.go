@@ -296,7 +296,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	SetPerRouteConfig(x, config)
 	defer GetFakeCallbacks(x).EndRequest()
 	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadataPairs; len(got) != 2 {
-		t.Fatalf("initial metadata = the service gets metadata %q, want one pair", got)
+		t.Fatalf("initial metadata = %q, want one pair", got)
 	}
 	if f.Request(x) != filter.Continue {
 		t.Errorf("the request does not go on: %+v", x.TakePendingLocalReply())

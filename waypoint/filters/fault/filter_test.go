@@ -136,7 +136,7 @@ func TestFaultsApplyToConfiguredPercentage(t *testing.T) {
 	}
 	// The percentage defaults to 0.
 	if x, _ := r.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 {
-		t.Errorf("flags without a percentage = flags %v, want none", x.Record.Flags)
+		t.Errorf("flags without a percentage = %v, want none", x.Record.Flags)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	r.randomValues = []uint64{10}
 	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
 	if code, _ := x.TakePendingLocalReply().GRPCStatus.Code(); code != 3 {
-		t.Errorf("gRPC status = grpc-status %d, want 3", code)
+		t.Errorf("gRPC status = %d, want 3", code)
 	}
 	// A header can lower the percentage but cannot raise it.
 	r.randomValues = []uint64{10}
@@ -188,7 +188,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
 		if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: "+bad); a != filter.Continue {
-			t.Errorf("Request() with the invalid status status %q was accepted stopped, want Continue", bad)
+			t.Errorf("Request() with the invalid status %q stopped, want Continue", bad)
 		}
 	}
 	// Without header_abort and header_delay, the request headers are ignored.

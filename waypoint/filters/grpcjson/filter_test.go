@@ -256,7 +256,7 @@ func FuzzCall(f *testing.F) {
 func TestInvalidTemplatesAreRejected(t *testing.T) {
 	for _, text := range []string{"items", "/{id", "/{id}x", "/a//b", "/**/**", "/{a={b}}", "/{a=}"} {
 		if _, err := parseTemplate(text); err == nil {
-			t.Errorf("compiling %s is taken succeeded, want an error", text)
+			t.Errorf("compiling %s succeeded, want an error", text)
 		}
 	}
 }

@@ -173,7 +173,7 @@ func TestInvalidLargeBodyIsRejected(t *testing.T) {
 		strings.Repeat(`{"left":`, 1000) + "{}" + strings.Repeat("}", 1000),
 	} {
 		if _, err := c.appendMessage(nil, []byte(body), "", true, unlimitedReservation()); err == nil {
-			t.Errorf("appendMessage(%.60s was accepted) succeeded, want an error", body)
+			t.Errorf("appendMessage(%.60s) succeeded, want an error", body)
 		}
 	}
 }

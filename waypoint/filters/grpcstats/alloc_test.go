@@ -25,6 +25,6 @@ func TestCountingMessagesDoesNotAllocate(t *testing.T) {
 		callbacks.BodyFilters = callbacks.BodyFilters[:0]
 		f.(filter.RequestEndObserver).Finish(x)
 	}); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }

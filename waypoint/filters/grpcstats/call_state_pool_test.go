@@ -33,10 +33,10 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {
 		// With prefixLen 0, stale bytes are unused.
 		if dirty := FindUnclearedStructFields(direction, "grpcMessageCount", "framePrefix"); len(dirty) > 0 {
-			t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
+			t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 		}
 	}
 	if dirty := FindUnclearedStructFields(&c.messageCounts); len(dirty) > 0 {
-		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
+		t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 	}
 }

@@ -35,7 +35,7 @@ func grpcFrames(sizes ...int) (b []byte) {
 func TestCountsMessagesAcrossChunks(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
 	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("warnings = notes %q, want none", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = %q, want none", IgnoredSettingWarnings(f))
 	}
 	for _, chunkSize := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
@@ -93,7 +93,7 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 	checkBodyPassesUnchanged(t, request, grpcFrames(3, 10)[:9], 100)
 	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 2 {
-		t.Errorf("RequestMessages = %d messages, want 2", x.Record.RequestMessages)
+		t.Errorf("RequestMessages = %d, want 2", x.Record.RequestMessages)
 	}
 }
 
@@ -124,8 +124,7 @@ func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	}
 	f.(filter.RequestEndObserver).Finish(x)
 	if x.Record.RequestMessages != 0 {
-		t.Errorf("RequestMessages of a non-gRPC request = %d messages of what is not gRPC, want 0",
-			x.Record.RequestMessages)
+		t.Errorf("RequestMessages of a non-gRPC request = %d, want 0", x.Record.RequestMessages)
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")

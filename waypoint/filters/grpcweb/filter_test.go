@@ -120,7 +120,7 @@ func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 		}
 	}
 	if got, err := RunBodyFilters(x, nil, "100 % überlastet"); got != "" || err != nil {
-		t.Errorf("body = the body is %q (%v), want it empty", got, err)
+		t.Errorf("body = %q, %v, want it empty", got, err)
 	}
 	GetFakeCallbacks(x).Body = nil
 	if h = runResponseFilter(f, x, 200, "application/grpc"); h.Len() != 1 {

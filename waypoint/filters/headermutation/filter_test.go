@@ -112,7 +112,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 	x.Response = &message.Head{}
 	f.(filter.ResponseHeaderFilter).Response(x)
 	if got := headerLines(&x.Response.Fields); got != nil {
-		t.Errorf("response headers = the response has %q, want none", got)
+		t.Errorf("response headers = %q, want none", got)
 	}
 }
 

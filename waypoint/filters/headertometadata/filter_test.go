@@ -104,7 +104,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 			}
 			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 &&
 				strings.HasPrefix(c.headers[0], "x-version") {
-				t.Errorf("x-version present = the header goes on: %v, want %v", present, !present)
+				t.Errorf("x-version present = %v, want %v", present, !present)
 			}
 		})
 	}
@@ -133,7 +133,7 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 	} {
 		if _, err := NewHTTPFilterCompiler().New("h2m",
 			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
-			t.Errorf("compiling %s is taken succeeded, want an error", rules)
+			t.Errorf("compiling %s succeeded, want an error", rules)
 		}
 	}
 }
@@ -154,6 +154,6 @@ func TestRulesOnlyOnRoute(t *testing.T) {
 	filtertest.SetPerRouteConfig(x, routeConfig)
 	f.Request(x)
 	if got := x.Metadata.Get(defaultNamespace, "k").GetStringValue(); got != "b" {
-		t.Errorf(`metadata k = got %q, want "b"`, got)
+		t.Errorf(`metadata k = %q, want "b"`, got)
 	}
 }

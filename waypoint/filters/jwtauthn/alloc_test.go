@@ -27,7 +27,7 @@ func TestCachedTokensDoNotAllocate(t *testing.T) {
 				t.Fatal("Request() did not return Continue")
 			}
 		}); n != 0 {
-			t.Errorf("got %v allocations allocations, want 0", n)
+			t.Errorf("got %v allocations, want 0", n)
 		}
 	}
 }

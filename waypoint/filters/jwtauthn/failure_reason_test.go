@@ -63,7 +63,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0],
 		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
-		t.Errorf("warnings = notes %q, want one that istiod could not fetch the JWKS", n)
+		t.Errorf("warnings = %q, want one that istiod could not fetch the JWKS", n)
 	}
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))
 	if f.Request(x) != filter.Stop {

@@ -40,11 +40,11 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
-		t.Errorf(`sub in the metadata = policies see the subject %q, want "joe"`, got)
+		t.Errorf(`sub in the metadata = %q, want "joe"`, got)
 	}
 	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 ||
 		got[1].GetStringValue() != "write" {
-		t.Errorf(`scope in the metadata = policies see the scopes %v, want two scopes, the second "write"`, got)
+		t.Errorf(`scope in the metadata = %v, want two scopes, the second "write"`, got)
 	}
 	for name, want := range map[string]string{"x-sub": "joe", "x-plan": "gold", "authorization": ""} {
 		if got, _ := x.Request.Get(name); got != want {
@@ -305,11 +305,11 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	x := New("GET", "/else")
 	x.State.Set("who", "q", filter.NotSharedWithUpstream)
 	if got := runFilter(f, x); got != "401 Jwt is missing" {
-		t.Errorf(`reply when filter state requires a token = by filter state: %q, want "401 Jwt is missing"`, got)
+		t.Errorf(`reply when filter state requires a token = %q, want "401 Jwt is missing"`, got)
 	}
 	x = New("OPTIONS", "/any", "origin: http://a", "access-control-request-method: GET")
 	if got := runFilter(f, x); got != "" {
-		t.Errorf("reply to a preflight request = a preflight: %q, want none", got)
+		t.Errorf("reply to a preflight request = %q, want none", got)
 	}
 	for config, want := range map[string]string{
 		`{"disabled":true}`: "", `{"requirement_name":"q"}`: "401 Jwt is missing",
@@ -344,7 +344,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 		w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+
 			strings.Join(to, ",")+`]`), "")
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
-		t.Errorf("warnings = notes %q, want one about content-length", n)
+		t.Errorf("warnings = %q, want one about content-length", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
 	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
@@ -365,7 +365,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	for range 2 { // the second request uses the cache
 		x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
 		if got := runFilter(f, x); got != "503 invalid header value for: x-crlf" {
-			t.Errorf("reply to a claim with a line break = a line break: %q, want 503 for an invalid header value", got)
+			t.Errorf("reply to a claim with a line break = %q, want 503 for an invalid header value", got)
 		}
 	}
 }
@@ -393,7 +393,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	if n := IgnoredSettingWarnings(f); len(n) != 1 {
-		t.Errorf("warnings = notes %q, want one", n)
+		t.Errorf("warnings = %q, want one", n)
 	}
 	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
 		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {

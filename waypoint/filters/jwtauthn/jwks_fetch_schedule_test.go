@@ -219,7 +219,7 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			s.advanceTo(failed + time.Second)
 			checkFilterOutcome(t, f, s.authHeader, "")
 			if p := s.outages.Problems(); len(p) != 0 {
-				t.Errorf("Problems() after the recovery = afterwards: problems %+v, want none", p)
+				t.Errorf("Problems() after the recovery = %+v, want none", p)
 			}
 			checkCounters(t, s.stats,
 				"allowed 1, denied 2, jwks_fetch_success 1, jwks_fetch_failed 1, jwt_cache_miss 3")
@@ -250,7 +250,7 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 		s.advanceTo(7 * time.Second)
 		s.checkFetchTimes(t, "[0s 3s 6s]")
 		if p := s.outages.Problems(); len(p) != 1 {
-			t.Errorf("Problems() = problems %+v, want one", p)
+			t.Errorf("Problems() = %+v, want one", p)
 		}
 		checkCounters(t, s.stats, "")
 		runtime.KeepAlive(f)
@@ -307,7 +307,7 @@ func TestFetchRetryBackoff(t *testing.T) {
 			s.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":1000}`), ""), s.authHeader,
 			fetchFailedReply)
 		if took := time.Since(s.startTime); took != 5*time.Second {
-			t.Errorf("the retries took it took %v, want 5s", took)
+			t.Errorf("the retries took %v, want 5s", took)
 		}
 	})
 }

@@ -131,8 +131,7 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
 	getJWKSFetcherFromFilter(f).latestJWKS.Load().fetchedAt = time.Now().Add(-minJWKSAgeForRefetch)
 	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
-		t.Errorf("reply after the rotation = after the rotation: %q after %d fetches, want none after 2",
-			got, s.requestCount.Load())
+		t.Errorf("reply after the rotation = %q after %d fetches, want none after 2", got, s.requestCount.Load())
 	}
 }
 
@@ -196,7 +195,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	r.latestJWKS.Load().renewAt = time.Now()
 	old := r.latestJWKS.Load()
 	if got := send(); got != "" {
-		t.Errorf("reply during the renewal = while keys are renewed: %q, want none", got)
+		t.Errorf("reply during the renewal = %q, want none", got)
 	}
 	testutil.WaitFor(t, "the renewed keys", func() bool { return r.latestJWKS.Load() != old })
 	if r.latestJWKS.Load().keys != old.keys {
@@ -205,7 +204,7 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	s.setBody("")
 	r.latestJWKS.Load().expiresAt = time.Now()
 	if got := send(); got != "401 Jwks remote fetch is failed" {
-		t.Errorf(`reply with expired keys = with expired keys: %q, want "401 Jwks remote fetch is failed"`, got)
+		t.Errorf(`reply with expired keys = %q, want "401 Jwks remote fetch is failed"`, got)
 	}
 }
 
@@ -218,7 +217,7 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
 	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
-		t.Errorf("the fetcher made %d attempts attempts, want 4", s.requestCount.Load())
+		t.Errorf("the fetcher made %d attempts, want 4", s.requestCount.Load())
 	}
 	s.blockResponses()
 	f = w.buildFilter(t, strings.Replace(remoteProviderJSON(""), `"5s"`, `"0.05s"`, 1), "")
@@ -230,7 +229,7 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	GetFakeCallbacks(x).ClientAbortSignal = make(chan struct{})
 	close(GetFakeCallbacks(x).ClientAbortSignal)
 	if a := f.Request(x); a != filter.Abandon {
-		t.Errorf("Request() after the client disconnected = a client that left: %v, want Abandon", a)
+		t.Errorf("Request() after the client disconnected = %v, want Abandon", a)
 	}
 }
 
@@ -255,12 +254,11 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 	for i := range 5 * maxTokenCacheBytes / size {
 		c.put(1, &verifiedToken{rawToken: fmt.Sprint(i), sizeBytes: size})
 		if c.get(1, "0") == nil {
-			t.Fatalf("a token in use was evicted after a token that is in use is forgotten after %d others others, "+
-				"want it kept", i)
+			t.Fatalf("a token in use was evicted after %d others, want it kept", i)
 		}
 	}
 	if n := (len(c.currentGeneration) + len(c.previousGeneration)) * size; n > maxTokenCacheBytes {
-		t.Errorf("the cache holds %d bytes bytes, want at most %v", n, maxTokenCacheBytes)
+		t.Errorf("the cache holds %d bytes, want at most %v", n, maxTokenCacheBytes)
 	}
 	if c.get(1, "1") != nil {
 		t.Error("an unused token is still cached, want it evicted")

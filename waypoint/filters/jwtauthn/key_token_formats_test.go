@@ -235,14 +235,14 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 			}
 			if got := x.Metadata.Get(metadataNamespace,
 				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
-				t.Errorf("alg in the header metadata = the token's header: %q, want RS256", got)
+				t.Errorf("alg in the header metadata = %q, want RS256", got)
 			}
 			if n := GetFakeCallbacks(x).ClearRouteCalls; n != cleared {
 				t.Errorf("%s: ClearRouteCalls = %d, want %v", fields, n, cleared)
 			}
 			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&
 				p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
-				t.Errorf("payload metadata = a text of spaces became %v, want the blank scope unchanged", p)
+				t.Errorf("payload metadata = %v, want the blank scope unchanged", p)
 			}
 		}
 	}

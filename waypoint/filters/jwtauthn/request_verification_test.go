@@ -348,9 +348,9 @@ func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	}
 	o := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
 	if got := fmt.Sprint(o.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
-		t.Errorf("claims = policies see %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
+		t.Errorf("claims = %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {
-		t.Errorf("cached claims = the token has %s, want them unsplit", got)
+		t.Errorf("cached claims = %s, want them unsplit", got)
 	}
 }

@@ -163,7 +163,7 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
 		if f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token) != kept {
-			t.Errorf("%s: it was verified again: the token was verified again, want the cached result", fields)
+			t.Errorf("%s: the token was verified again, want the cached result", fields)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func TestTokenCacheRotatesWhenHalfFull(t *testing.T) {
 	for n := range 4 {
 		put(n)
 		if again := put(n); c.get(1, again.rawToken) != again {
-			t.Errorf("token token %d is not replaced was not replaced in the cache, want the new entry", n)
+			t.Errorf("token %d was not replaced in the cache, want the new entry", n)
 		}
 	}
 	if len(c.currentGeneration) != 4 || len(c.previousGeneration) != 0 {

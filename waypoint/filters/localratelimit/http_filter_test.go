@@ -170,7 +170,7 @@ func TestUnenforcedLimitLetsRequestsThrough(t *testing.T) {
 		t.Error("Request() with an unenforced limit stopped, want Continue")
 	}
 	if v, _ := x.Request.Get("x-limited"); v != "yes" {
-		t.Errorf(`x-limited = x-limited is %q, want "yes"`, v)
+		t.Errorf(`x-limited = %q, want "yes"`, v)
 	}
 	w.expectEqual(sendRequests(1, f, defaultRequest), "429")
 	w.expectCounters(map[string]uint64{"rate_limited": 2, "enforced": 1})
@@ -185,7 +185,7 @@ func TestLimitedRequestGetsConfiguredReply(t *testing.T) {
 	x := defaultRequest()
 	f.Request(x)
 	if code, ok := x.TakePendingLocalReply().GRPCStatus.Code(); !ok || code != 8 {
-		t.Errorf("gRPC status = gRPC status %d, want 8", code)
+		t.Errorf("gRPC status = %d, want 8", code)
 	}
 	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`),
 		defaultRequest),
@@ -239,8 +239,7 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
 	if _, err := w.compiler.NewPerRouteConfigAtLocation("", ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
-		t.Errorf("compiling a route without a bucket = a route without a bucket: %v, want an error about token_bucket",
-			err)
+		t.Errorf("compiling a route without a bucket = %v, want an error about token_bucket", err)
 	}
 }
 
@@ -281,7 +280,7 @@ func TestIdleLimitersAreRemoved(t *testing.T) {
 	sendRequests(2, f, chain(0))
 	sendRequests(1, f, chain(minIdleSweepThreshold))
 	if n := len(f.rateLimitSettings.limiters.limitersByKey); n != 2 {
-		t.Errorf("%d limiters are left limiters remain, want 2", n)
+		t.Errorf("%d limiters remain, want 2", n)
 	}
 	w.expectEqual(sendRequests(1, f, chain(0)), "429")
 }
@@ -380,7 +379,7 @@ func TestConcurrentRequestsRespectLimit(t *testing.T) {
 	}
 	wg.Wait()
 	if n := passed.Load(); n != 100 {
-		t.Errorf("%d passed requests passed, want 100", n)
+		t.Errorf("%d requests passed, want 100", n)
 	}
 }
 
@@ -414,6 +413,6 @@ func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
 		f.Request(x)
 		x.ClearFilterPrivateData()
 	}); n != 0 {
-		t.Errorf("got %v allocations allocations, want 0", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }

@@ -45,8 +45,7 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		sendRequests(1, f, requestFromConn(id+1, "x-path", "/7"))
 	}
 	if used := heapAlloc() - before; used > 20_000*1000 {
-		t.Errorf("20,000 connections that use one of 1,001 limits hold 20,000 connections that have met one limit of "+
-			"1,001 take %d bytes each bytes each, want at most 1000", used/20_000)
+		t.Errorf("20,000 connections that use one of 1,001 limits hold %d bytes each, want at most 1000", used/20_000)
 	}
 	for id := range uint64(300) {
 		for user := range 500 {

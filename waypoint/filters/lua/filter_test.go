@@ -112,7 +112,7 @@ func TestRequestHandleMethods(t *testing.T) {
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
 				filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
-					t.Errorf("Request() = action %v, want Continue", action)
+					t.Errorf("Request() = %v, want Continue", action)
 				}
 				if v, _ := x.Request.Get("x-got"); v != c.want || log.Len() > 0 {
 					t.Errorf("x-got = %q, want %q and an empty log\n%s", v, c.want, log)
@@ -181,8 +181,7 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Request(x)
 	if _, err := filtertest.RunBodyFilters(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
-		t.Errorf("RunBodyFilters() = %v, or the request is changed from its body's goroutine, want nil and no "+
-			"metadata change from the body's goroutine", err)
+		t.Errorf("RunBodyFilters() = %v, want nil and no metadata change from the body's goroutine", err)
 	}
 	f.Finish(x)
 	if got := x.Metadata.Get("audit", "body").GetStringValue(); got != "/abcd" {
@@ -271,14 +270,14 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
 		if _, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
-			t.Errorf("compiling %q was accepted succeeded, want an error", s)
+			t.Errorf("compiling %q succeeded, want an error", s)
 		}
 	}
 	f, _ := buildFilter(t, scriptConfig(
 		"function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
 	if notes := fmt.Sprint(f.ConfigWarnings()); !strings.Contains(notes, "line 2: io.open is not supported") ||
 		!strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
-		t.Errorf("warnings = notes %s, want io.open on line 2 and setUpstreamOverrideHost on line 3", notes)
+		t.Errorf("warnings = %s, want io.open on line 2 and setUpstreamOverrideHost on line 3", notes)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			x.Response = &message.Head{Status: 200}
 			f.Response(x)
 			if reply := x.TakePendingLocalReply(); reply.Status != status {
-				t.Errorf("reply in the response phase = response: reply %+v, want status %v", reply, status)
+				t.Errorf("reply in the response phase = %+v, want status %v", reply, status)
 			}
 
 			x = newPOST([]byte{})
@@ -137,7 +137,7 @@ func TestSparseLuaTablesFitInSmallMemoryBudget(t *testing.T) {
 		for i = 1, 40 do local seen = {}; seen[1000000] = true; all[i] = seen end
 	end`)
 	if x := filtertest.New("GET", "/"); f.Request(x) != filter.Continue || f.errors.Value() != 0 {
-		t.Errorf("Request() replied reply %+v, want Continue without errors", x.TakePendingLocalReply())
+		t.Errorf("Request() replied %+v, want Continue without errors", x.TakePendingLocalReply())
 	}
 }
 
@@ -208,7 +208,7 @@ func TestSmallScriptRunsWithExhaustedBudget(t *testing.T) {
 	budget.TryReserve(budget.MaxReservableBytes() - budget.HeldBytes())
 	for i := range 2000 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
-			t.Fatalf("request request %d failed: Request() did not return Continue", i)
+			t.Fatalf("request %d: Request() did not return Continue", i)
 		}
 	}
 }
@@ -294,7 +294,7 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	close(life.unblockRead)
 	wg.Wait()
 	if got := x.TakePendingLocalReply().Body; !strings.Contains(got, "outside of proper scope") {
-		t.Errorf(`reply body = got %q, want "outside of proper scope"`, got)
+		t.Errorf(`reply body = %q, want "outside of proper scope"`, got)
 	}
 }
 

@@ -16,6 +16,6 @@ func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
 		t.Errorf("Connect() = %+v, want no denial", d)
 	}
 	if n := IgnoredSettingWarnings(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
-		t.Errorf("warnings = notes %q, want two, the second about emit_dynamic_metadata", n)
+		t.Errorf("warnings = %q, want two, the second about emit_dynamic_metadata", n)
 	}
 }

@@ -26,7 +26,7 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("warnings = notes %q, want none", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = %q, want none", IgnoredSettingWarnings(f))
 	}
 	find := func(remote string, headers ...string) *telemetry.Peer {
 		x := New("CONNECT", "", headers...)
@@ -39,7 +39,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 	}
 	const ztunnel = "baggage: k8s.cluster.name=east,k8s.namespace.name=shop,k8s.deployment.name=cart,service.name=cart,service.version=v1,cloud.region=eu,cloud.availability_zone=eu-1,k8s.instance.name=cart-1"
 	if got := find("10.0.0.1:1", ztunnel); got != webWorkloadPeer {
-		t.Errorf("peer for a known address = the address is known, and yet: %+v, want the discovered workload", got)
+		t.Errorf("peer for a known address = %+v, want the discovered workload", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
 		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart",
@@ -57,7 +57,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 			t.Errorf("peer for %s = %+v\nwant %+v", headers, got, want)
 		}
 		if again := find("10.0.0.3:1", headers); again != got {
-			t.Errorf("%s: another pointer: the second lookup returned another pointer, want the cached peer", headers)
+			t.Errorf("%s: the second lookup returned another pointer, want the cached peer", headers)
 		}
 	}
 	for _, headers := range []string{
@@ -68,7 +68,7 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		}
 	}
 	if got := find("10.0.0.1:1", ztunnel, "x-forwarded-network: there"); got == nil || got.Workload != "cart" {
-		t.Errorf("peer from another network = of another network: %+v, want the baggage's cart", got)
+		t.Errorf("peer from another network = %+v, want the baggage's cart", got)
 	}
 }
 
@@ -90,13 +90,13 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
-		t.Errorf("request baggage = the request says %q, want %q", v, want)
+		t.Errorf("request baggage = %q, want %q", v, want)
 	}
 	x.Response = &message.Head{Status: 200}
 	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
-		t.Errorf("response baggage = the answer says %q, want %q", v, want)
+		t.Errorf("response baggage = %q, want %q", v, want)
 	}
 	if _, ok := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n",
 		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter); ok {

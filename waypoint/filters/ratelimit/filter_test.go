@@ -290,17 +290,16 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil ||
 		!strings.Contains(headers, "x-envoy-ratelimited true") {
-		t.Errorf("reply and headers when not enforced = not enforced: %+v, %s, want no reply and x-envoy-ratelimited",
-			r, headers)
+		t.Errorf("reply and headers when not enforced = %+v, %s, want no reply and x-envoy-ratelimited", r, headers)
 	}
 	n := w.service.requestCount()
 	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
-		t.Errorf("reply when not enabled = not enabled: %+v, want none and no call", r)
+		t.Errorf("reply when not enabled = %+v, want none and no call", r)
 	}
 	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`),
 		w.newRequest(perUserLimits, "x-user: joe")); r != nil {
-		t.Errorf("reply with request_type internal = for internal requests only: %+v, want none", r)
+		t.Errorf("reply with request_type internal = %+v, want none", r)
 	}
 }
 

@@ -207,14 +207,13 @@ func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()
 	if got := formatDecisionMetrics(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
-		t.Errorf("metrics while the series are in use = while they are in use: %q, want both series at 0", got)
+		t.Errorf("metrics while the series are in use = %q, want both series at 0", got)
 	}
 	runtime.KeepAlive(f)
 	runtime.KeepAlive(v)
 	for deadline := time.Now().Add(time.Minute); formatDecisionMetrics(d) != ""; runtime.GC() {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for the unused series to expire; metrics: afterwards: %q",
-				formatDecisionMetrics(d))
+			t.Fatalf("timed out waiting for the unused series to expire; metrics: %q", formatDecisionMetrics(d))
 		}
 	}
 }

@@ -120,6 +120,6 @@ func TestDenialUsesRequestStartTime(t *testing.T) {
 
 func TestAuditGoesToStandardOutputByDefault(t *testing.T) {
 	if got := (Options{}).withDefaults().AuditWriter; got != os.Stdout {
-		t.Errorf("default AuditWriter = it goes to %v, want os.Stdout", got)
+		t.Errorf("default AuditWriter = %v, want os.Stdout", got)
 	}
 }

@@ -67,11 +67,11 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 		t.Fatal("Request(GET) was denied, want Continue")
 	}
 	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
-		t.Errorf("recorded policy = policy %q, want ns[a]-policy[get only]-rule[0]", x.Record.Policy)
+		t.Errorf("recorded policy = %q, want ns[a]-policy[get only]-rule[0]", x.Record.Policy)
 	}
 	if metadataString(x, "enforced_engine_result") != "allowed" ||
 		metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
-		t.Errorf("metadata = metadata %v, want allowed by the recorded policy",
+		t.Errorf("metadata = %v, want allowed by the recorded policy",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 
@@ -106,7 +106,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
-		t.Errorf("recorded policy = policy %q, want ns[a]-policy[no post]-rule[0]", x.Record.Policy)
+		t.Errorf("recorded policy = %q, want ns[a]-policy[no post]-rule[0]", x.Record.Policy)
 	}
 }
 
@@ -153,8 +153,7 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 		x = New("GET", "/")
 		x.Request.Upgrade, x.Request.ConnectionHeader = "websocket", "Upgrade"
 		if f.Request(x) != filter.Stop {
-			t.Errorf("a WebSocket request passed a DENY on a WebSocket was allowed by a denial of %s, want Stop",
-				header)
+			t.Errorf("a WebSocket request passed a DENY on %s, want Stop", header)
 		}
 	}
 }
@@ -183,11 +182,11 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
 		metadataString(x,
 			"istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
-		t.Errorf("metadata = metadata %v, want a shadow denial by rule 0 of a/p",
+		t.Errorf("metadata = %v, want a shadow denial by rule 0 of a/p",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
-		t.Errorf("recorded policy = a shadow policy decided: %q, want none for shadow rules", x.Record.Policy)
+		t.Errorf("recorded policy = %q, want none for shadow rules", x.Record.Policy)
 	}
 	// A second filter whose rules do not match keeps the first filter's policy
 	// in the metadata.
@@ -196,7 +195,7 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	g.Request(x)
 	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" ||
 		metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
-		t.Errorf("metadata = metadata %v, want a shadow allow that keeps the policy ID",
+		t.Errorf("metadata = %v, want a shadow allow that keeps the policy ID",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	checkCounters(t, stats, map[string]uint64{
@@ -353,7 +352,7 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	x = New("PUT", "/")
 	SetPerRouteConfig(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
 	if f.Request(x) != filter.Stop || metadataString(x, "other_enforced_engine_result") != "denied" {
-		t.Errorf("metadata = metadata %v, want denied under the prefix other_",
+		t.Errorf("metadata = %v, want denied under the prefix other_",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
@@ -364,7 +363,7 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	if _, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
 		!strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
-		t.Errorf("NewPerRouteConfig() error = error %v, want one that names keep_matching", err)
+		t.Errorf("NewPerRouteConfig() error = %v, want one that names keep_matching", err)
 	}
 }
 
@@ -396,19 +395,19 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 				`{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
 	conn := New("GET", "/").Conn
 	if d := f.Connect(conn); d != nil {
-		t.Errorf("Connect() to port 80 = port 80: %+v, want no denial", d)
+		t.Errorf("Connect() to port 80 = %+v, want no denial", d)
 	}
 	conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:9000")
 	if d := f.Connect(conn); d == nil ||
 		d.TerminationDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" ||
 		d.ResponseFlag != 0 {
-		t.Errorf("Connect() to port 9000 = port 9000: %+v, want a denial by no_9000 without a response flag", d)
+		t.Errorf("Connect() to port 9000 = %+v, want a denial by no_9000 without a response flag", d)
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
 	})
 	if len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("warnings = notes %q, want one", IgnoredSettingWarnings(f))
+		t.Errorf("warnings = %q, want one", IgnoredSettingWarnings(f))
 	}
 	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -470,8 +469,7 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 		}
 	}
 	if notes := IgnoredSettingWarnings(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
-		t.Errorf("warnings = notes %q: rules beside a matcher have no effect, want one that rules next to a matcher "+
-			"have no effect", notes)
+		t.Errorf("warnings = %q, want one that rules next to a matcher have no effect", notes)
 	}
 }
 
@@ -546,7 +544,7 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 		"tcp-filter  false shadow <nil> " + Principal + " <nil>",
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("audit log:\nlines\n%s\nwant:\n%q", strings.Join(got, "\n"), want)
+		t.Errorf("audit log:\n%s\nwant:\n%q", strings.Join(got, "\n"), want)
 	}
 }
 
@@ -601,6 +599,6 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 		}
 	}
 	if seen["http"] == 0 || seen["tcp"] == 0 {
-		t.Errorf("filters in the fixture = the fixture holds %v, want both http and tcp", seen)
+		t.Errorf("filters in the fixture = %v, want both http and tcp", seen)
 	}
 }

@@ -139,7 +139,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 	checkCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
 	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
 		if _, ok := stats.Lookup(name); ok {
-			t.Errorf("found counter there is a counter %s, want none", name)
+			t.Errorf("found counter %s, want none", name)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func TestNetworkFilterCounters(t *testing.T) {
 func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 	_, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
 	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
-		t.Errorf(`compile error = error %v, want "expected a network RBAC filter"`, err)
+		t.Errorf(`compile error = %v, want "expected a network RBAC filter"`, err)
 	}
 }
 
@@ -253,7 +253,7 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
-		t.Errorf("AuthzPolicyNames() = policies %q, want shop/get and try", got)
+		t.Errorf("AuthzPolicyNames() = %q, want shop/get and try", got)
 	}
 	x := New("GET", "/")
 	f.Request(x)

@@ -32,6 +32,6 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	}
 	q.release()
 	if left := filtertest.FindUnclearedStructFields(q); len(left) > 0 {
-		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", left)
+		t.Errorf("fields not cleared for the next request = %v, want none", left)
 	}
 }

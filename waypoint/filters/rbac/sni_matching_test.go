@@ -42,7 +42,7 @@ func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 		`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`,
 	} {
 		if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
-			t.Errorf("ReadsServerName() for %s may ask for it = false, want true", policy)
+			t.Errorf("ReadsServerName() for %s = false, want true", policy)
 		}
 	}
 }

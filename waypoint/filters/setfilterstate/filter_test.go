@@ -64,7 +64,7 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	}
 	expectFilterState(t, &x.State, want)
 	if x.Record.PeerPrincipal != Principal {
-		t.Errorf("PeerPrincipal = the record's principal is %q, want %q", x.Record.PeerPrincipal, Principal)
+		t.Errorf("PeerPrincipal = %q, want %q", x.Record.PeerPrincipal, Principal)
 	}
 	if _, ok := x.Conn.FilterState.Get(filter.AuthorityKey); ok {
 		t.Error("the authority of one stream was written to the connection of all")

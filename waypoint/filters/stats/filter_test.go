@@ -85,7 +85,7 @@ func TestTCPSessionMetrics(t *testing.T) {
 	expectSeries(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221",
 		"istio_tcp_connections_closed_total 2")
 	if len(f.sessions) != 0 {
-		t.Errorf("%d sessions are left sessions remain, want 0", len(f.sessions))
+		t.Errorf("%d sessions remain, want 0", len(f.sessions))
 	}
 	// First report of this session.
 	f.ReportTCPSession(at(3, time.Second, 1, 1), filter.SessionClosed)
@@ -119,6 +119,6 @@ func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 func TestUnsupportedFieldsAreReported(t *testing.T) {
 	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
 	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
-		t.Errorf("warnings = notes %q, want one about the reporter", n)
+		t.Errorf("warnings = %q, want one about the reporter", n)
 	}
 }

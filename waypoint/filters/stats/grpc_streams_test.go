@@ -90,7 +90,7 @@ func TestPooledStreamIsReset(t *testing.T) {
 	f.Finish(other)
 	f.Finish(x)
 	if dirty := FindUnclearedStructFields(s, "shardIndex", "use"); len(dirty) > 0 {
-		t.Errorf("fields not cleared for the next request = the next request finds %v, want none", dirty)
+		t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 	}
 }
 

@@ -60,7 +60,7 @@ func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 		}
 		testutil.WaitFor(t, "the "+name+" to finish", func() bool { return f.plugin.calloutsInFlight.Load() == 0 })
 		if in = lockSoleInstance(t, f); len(in.grpcCalls) > 0 {
-			t.Errorf("%s: it is over, and still known: the rejected gRPC call is still tracked, want it removed", name)
+			t.Errorf("%s: the rejected gRPC call is still tracked, want it removed", name)
 		}
 		in.unlock()
 	}

@@ -71,7 +71,7 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 	} {
 		x := filtertest.New("GET", "/")
 		if minimalPlugin(t, strings.Repeat("x", 8000), infiniteLoopCode(code)).Request(x) != filter.Stop {
-			t.Fatalf("%s: the request goes on: Request() did not return Stop, want the request stopped", name)
+			t.Fatalf("%s: Request() did not return Stop, want the request stopped", name)
 		}
 		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
 			t.Errorf(`%s: reply = %+v, want 503 for "too many host calls"`, name, r)
@@ -104,7 +104,7 @@ func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 		return string(b)
 	}
 	if a, b := draw(), draw(); a == b {
-		t.Errorf("two instances drew the same random bytes twice %x, want different ones", a)
+		t.Errorf("two instances drew the same random bytes %x, want different ones", a)
 	}
 }
 

@@ -64,8 +64,7 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	x.Response = &message.Head{Status: x.TakePendingLocalReply().Status}
 	f.Response(x)
 	if x.HasReply() {
-		t.Errorf("got another failure reply the plugin has failed at it again: %+v, want none",
-			x.TakePendingLocalReply())
+		t.Errorf("got another failure reply %+v, want none", x.TakePendingLocalReply())
 	}
 }
 
@@ -115,18 +114,17 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 		})
 	}
 	if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != "HELLO" {
-		t.Errorf(`body = %q has passed, want "HELLO"`, got)
+		t.Errorf(`body = %q, want "HELLO"`, got)
 	}
 	others.Wait()
 	if n := len(*f.plugin.instances.Load()); n > runtime.GOMAXPROCS(0) {
-		t.Errorf("the plugin has %d instances instances, want at most GOMAXPROCS", n)
+		t.Errorf("the plugin has %d instances, want at most GOMAXPROCS", n)
 	}
 	f.Finish(x)
 	in = lockSoleInstance(t, f)
 	defer in.unlock()
 	if len(in.streamContextsByID) != 0 {
-		t.Errorf("%d requests are over, and still known finished requests are still tracked, want 0",
-			len(in.streamContextsByID))
+		t.Errorf("%d finished requests are still tracked, want 0", len(in.streamContextsByID))
 	}
 }
 

@@ -85,8 +85,7 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	}
 	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
 		requestGreetingHeader(next) != "two" || requestGreetingHeader(first) != "one" {
-		t.Errorf("compiling a second config: error = another configuration: %v, want both plugins to keep their own "+
-			"greeting", err)
+		t.Errorf("compiling a second config: error = %v, want both plugins to keep their own greeting", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
 		p := remotePluginConfig(t, server.URL+"/private", "")
@@ -143,8 +142,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil ||
 		requestGreetingHeader(again) != "two" {
-		t.Errorf("compiling a second config of the module: error = another configuration of the same module: %v, "+
-			`want the greeting "two"`, err)
+		t.Errorf(`compiling a second config of the module: error = %v, want the greeting "two"`, err)
 	}
 	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
 	fetching, ok := errors.AsType[*pluginNotReadyError](err)
@@ -171,8 +169,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	optional := remotePluginConfig(t, server.URL+"/later", "")
 	optional.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 	if f, err := c.New("other", optional); err != nil || f.Request(filtertest.New("GET", "/")) != filter.Continue {
-		t.Errorf("New() with FAIL_OPEN = with FAIL_OPEN nobody passes: %v, want a filter that lets requests continue",
-			err)
+		t.Errorf("New() with FAIL_OPEN = %v, want a filter that lets requests continue", err)
 	}
 	available.Store(true)
 	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsDoneLoading)

@@ -118,11 +118,11 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	}
 	for _, want := range []string{"wasm log: hello", "no_such_function"} {
 		if !strings.Contains(log.String(), want) {
-			t.Errorf("the log does not contain %q is not in the log: %s", want, log)
+			t.Errorf("the log does not contain %q:\n%s", want, log)
 		}
 	}
 	if notes := strings.Join(f.ConfigWarnings(), ""); !strings.Contains(notes, "no_such_function") {
-		t.Errorf("warnings = notes %q, want one about no_such_function", notes)
+		t.Errorf("warnings = %q, want one about no_such_function", notes)
 	}
 	x := filtertest.New("GET", "/cart", "x-do: deny")
 	if f.Request(x) != filter.Stop {
@@ -214,7 +214,7 @@ func TestPluginAddsTrailer(t *testing.T) {
 		t.Fatal("trailers = nil, want the plugin's trailer")
 	}
 	if v, _ := trailers.Get("x-size"); v != "5" {
-		t.Errorf(`x-size trailer = x-size: %q, want "5"`, v)
+		t.Errorf(`x-size trailer = %q, want "5"`, v)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		x := filtertest.New("GET", "/", "x-do: "+do)
 		began := time.Now()
 		if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != 503 {
-			t.Errorf("%s: no 503: Request() did not reply 503", do)
+			t.Errorf("%s: Request() did not reply 503", do)
 		}
 		if took := time.Since(began); took > 20*time.Second {
 			t.Errorf("%s took %v, want at most 20s", do, took)
@@ -241,8 +241,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		other.Response = &message.Head{Status: 200}
 		f.Response(other)
 		if v, _ := other.Response.Get("x-from"); v != "plugin" {
-			t.Errorf("%s: another request's answer has not been seen: another request's response has x-from = %q, "+
-				`want "plugin"`, do, v)
+			t.Errorf(`%s: another request's response has x-from = %q, want "plugin"`, do, v)
 		}
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s: log = %s, want it to contain %q", do, log, want)

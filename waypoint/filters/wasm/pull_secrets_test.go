@@ -59,11 +59,10 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 			t.Errorf("%s: Redact() = %v, want %v", name, a, b)
 		}
 		if strings.Contains(string(got), "sesame") || secrets.pullSecretByName(secrets.store("open sesame")) != "open sesame" {
-			t.Errorf("%s: the secret is there: the secret is in the redacted config or not in the store", name)
+			t.Errorf("%s: the secret is in the redacted config or not in the store", name)
 		}
 		if plain := extension(map[string]string{"LEVEL": "info"}); &secrets.Redact(plain)[0] != &plain[0] {
-			t.Errorf("%s: an extension without secrets was encoded anew: Redact() copied an extension without "+
-				"secrets, want the same bytes", name)
+			t.Errorf("%s: Redact() copied an extension without secrets, want the same bytes", name)
 		}
 	}
 	if broken := []byte("\xff " + pullSecretEnv); string(secrets.Redact(broken)) != string(broken) {

@@ -162,7 +162,7 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 		if got := replyStatus(f, x); got != want {
 			t.Errorf("%.10s: got status %d before the headers were forwarded, want %d", body, got, want)
 		} else if want == 0 && readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource) != body {
-			t.Errorf("%.10s: the body has changed: the forwarded body differs, want it unchanged", body)
+			t.Errorf("%.10s: the forwarded body differs, want it unchanged", body)
 		}
 	}
 }

@@ -35,12 +35,12 @@ func TestRenderTable(t *testing.T) {
 		t.Error("the old table is still there")
 	}
 	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err != nil {
-		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that both fail = a test that both fail: %v, want nil", err)
+		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that both fail = %v, want nil", err)
 	}
 	envoy["TestTCPRoute"] = integration.OutcomePass
 	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
-		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that only Envoy passes = a test that Envoy alone passes: "+
-			"%v, want it to name TestTCPRoute", err)
+		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that only Envoy passes = %v, want it to name TestTCPRoute",
+			err)
 	}
 	if _, err := replaceTable("a page without markers", ""); err == nil {
 		t.Error("replaceTable() without markers succeeded, want an error")

@@ -29,7 +29,7 @@ func TestWriterFlushAndReset(t *testing.T) {
 		w.Reset(&b)
 		writeAndFlush(t, w, "hello ")
 		if got, err := io.ReadAll(brotli.NewReader(bytes.NewReader(b.Bytes()))); string(got) != "hello " || err == nil {
-			t.Errorf(`output after Flush = so far: %q (%v), want "hello " and an unfinished stream`, got, err)
+			t.Errorf(`output after Flush = %q, %v, want "hello " and an unfinished stream`, got, err)
 		}
 		writeAndFlush(t, w, "world")
 		if err := w.Close(); err != nil {

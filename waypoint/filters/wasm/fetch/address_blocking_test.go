@@ -33,7 +33,7 @@ func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 // download is not retried.
 func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		t.Errorf("the forbidden server received %s has arrived, want no request", r.URL)
+		t.Errorf("the forbidden server received %s, want no request", r.URL)
 	}))
 	defer blocked.Close()
 	var redirects atomic.Int64

@@ -73,10 +73,10 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3); err == nil ||
 		!strings.Contains(err.Error(), "unreachable") {
-		t.Errorf(`runModule() over the limit = too long: %v, want an "unreachable" trap`, err)
+		t.Errorf(`runModule() over the limit = %v, want an "unreachable" trap`, err)
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 5); err != nil {
-		t.Errorf("runModule() within the limit failed: long enough: %v", err)
+		t.Errorf("runModule() within the limit failed: %v", err)
 	}
 	for name, code := range map[string][]byte{
 		"an endless loop": {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
