@@ -91,7 +91,7 @@ func listenerEditDenyingTCP(t *testing.T) func(*listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
 			return c.GetName() == tcpServiceCluster
 		})
-		listenerEditDenyingConnections(t)(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
+		listenerEditDenyingConnections()(&listenerv3.Listener{FilterChains: l.GetFilterChains()[i : i+1]})
 	}
 }
 

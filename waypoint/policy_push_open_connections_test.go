@@ -75,7 +75,7 @@ func withDenyPolicyForPath(t *testing.T, path string) func(*listenerv3.Listener)
 
 // listenerEditDenyingConnections returns a function that modifies a listener so
 // that it denies all connections, including those to HTTP filter chains.
-func listenerEditDenyingConnections(t *testing.T) func(*listenerv3.Listener) {
+func listenerEditDenyingConnections() func(*listenerv3.Listener) {
 	a := testutil.Any(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -226,9 +226,9 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			m.editListener("connect_terminate", withDenyPolicyForPath(t, ""))
 		},
 		"for connections to the port": func(m *fakeMeshEnvironment) {
-			m.editListener("connect_terminate", listenerEditDenyingConnections(t))
+			m.editListener("connect_terminate", listenerEditDenyingConnections())
 		},
-		"for connections, in the mesh": func(m *fakeMeshEnvironment) { m.editMainListener(listenerEditDenyingConnections(t)) },
+		"for connections, in the mesh": func(m *fakeMeshEnvironment) { m.editMainListener(listenerEditDenyingConnections()) },
 		"none: the service has left":   func(m *fakeMeshEnvironment) { m.editMainListener(withSampleServiceRemoved(t)) },
 	} {
 		t.Run(what, func(t *testing.T) {

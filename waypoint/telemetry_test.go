@@ -203,7 +203,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				"403": `none|<nil>|no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`,
 			}[tags["http.status_code"]]
 			if authz != want {
-				t.Errorf("the span says %s, want %s", authz, want)
+				t.Errorf("authorization tags of the span = %s, want %s", authz, want)
 			}
 		}
 	})

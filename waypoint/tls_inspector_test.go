@@ -39,7 +39,7 @@ func addTLSInspector(l *listenerv3.Listener) {
 // listenerEditDenyingSNI returns a function that modifies a listener by adding
 // a DENY policy to each TCP filter chain. The policy matches connections whose
 // SNI is name.
-func listenerEditDenyingSNI(t *testing.T, name string) func(*listenerv3.Listener) {
+func listenerEditDenyingSNI(name string) func(*listenerv3.Listener) {
 	a := testutil.Any(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
@@ -136,7 +136,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 
 	// A new policy that denies the SNI of an open session ends that session.
 	// Sessions with other names are not affected.
-	m.editMainListener(listenerEditDenyingSNI(t, "open.example"))
+	m.editMainListener(listenerEditDenyingSNI("open.example"))
 	testutil.Eventually(t, "the end of the session", func() error {
 		if err := sendHello(conn, r, "x.example"); err == nil {
 			return errors.New("it goes on")
@@ -181,7 +181,7 @@ func TestListenerFiltersTimeout(t *testing.T) {
 		t.Errorf("greeting after the timeout = %q, want none", line)
 	}
 	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
-		listenerEditDenyingSNI(t, "late.example"))
+		listenerEditDenyingSNI("late.example"))
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
 		var conn net.Conn
 		var r *bufio.Reader

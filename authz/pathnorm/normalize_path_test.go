@@ -78,7 +78,7 @@ func TestNormalize(t *testing.T) {
 	}
 	for _, in := range []string{"/a%00", "/a\x00"} {
 		if _, _, ok := Normalize(in, Base); ok {
-			t.Errorf("%q must be refused", in)
+			t.Errorf("Normalize(%q) succeeded, want it rejected", in)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func readFaultMatrix(t *testing.T) (cells []faultCase) {
 		for place := range all.scenariosByFaultTiming {
 			for _, fault := range allFaults {
 				if key := partyName + ": " + place + ": " + fault; rowCounts[key] != 1 {
-					t.Errorf("cells.md has %d rows for %s, want one: what comes of it, or why there is none",
+					t.Errorf("cells.md has %d rows for %s, want one with the outcome or the reason for omitting it",
 						rowCounts[key], key)
 				}
 			}

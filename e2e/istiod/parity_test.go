@@ -196,12 +196,12 @@ func checkIstiodRejections(
 		reason, rejected := response.Refused[i]
 		switch {
 		case !rejected && isInvalidInEveryIstioRelease(e):
-			t.Errorf("%s is taken by istiod, and should not be", e)
+			t.Errorf("istiod accepted %s, want it rejected", e)
 		case !rejected && e.Kind == "AuthorizationPolicy":
 			accepted++
 		case rejected && !isInvalidInEveryIstioRelease(e) && e.FileBaseName != "lines" &&
 			(release.modfile == "" || !usesFeatureOlderIstioRejects(e)):
-			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
+			t.Errorf("istiod rejected %s, want it accepted: %s", e, reason)
 		}
 		if !rejected {
 			continue

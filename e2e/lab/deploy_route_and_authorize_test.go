@@ -158,7 +158,7 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 		versions[a.backendVersion]++
 	}
 	if versions["v1"] == 0 || versions["v2"] == 0 {
-		t.Errorf("answers by version: %v, want both", versions)
+		t.Errorf("responses by version = %v, want both versions", versions)
 	}
 	for _, method := range testedHTTPMethods {
 		if a := mustSendHello(t, client, method); a.status != http.StatusOK {

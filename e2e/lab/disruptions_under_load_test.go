@@ -195,7 +195,7 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 		// seconds allow for a slow machine but are well short of the
 		// five-second drain.
 		if after := at.Sub(exit.SignaledAt); after < 0 || after > 2*time.Second {
-			t.Errorf("GOAWAY came %v after SIGTERM, want it at once", after)
+			t.Errorf("GOAWAY arrived %v after SIGTERM, want within 2s", after)
 		}
 	default:
 		t.Error("received no GOAWAY during the restart, want one")

@@ -233,7 +233,7 @@ func TestInvalidPluginConfigIsRejected(t *testing.T) {
 		`{} {}`: "unexpected data after", `{`: "unexpected EOF",
 	} {
 		if _, err := tenantFilter.New([]byte(config)); err == nil || !strings.Contains(err.Error(), wantErr) {
-			t.Errorf("%s: %v, want a word about %s", config, err, wantErr)
+			t.Errorf("compiling %s: error = %v, want it to mention %s", config, err, wantErr)
 		}
 	}
 }

@@ -157,7 +157,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	}
 	out.WaitFor(t, "spec.rules[0].matches[0].path.value: error parsing regexp")
 	if got := post(); got != 200 {
-		t.Errorf("POST after a refused configuration: %d, want 200 as before", got)
+		t.Errorf("POST status after a rejected configuration = %d, want 200 as before", got)
 	}
 	if err := os.WriteFile(route, []byte(strings.Replace(testRouteYAML, "VALUE", "/nothing", 1)), 0o600); err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 				troubleshootingDocPath, m[1], m[2], cause.Title(), err)
 		}
 		if want[m[1]] != m[3] && !golden.Updating() {
-			t.Errorf("%s says of %s\n%swant\n%s", troubleshootingDocPath, m[1], m[3], want[m[1]])
+			t.Errorf("%s documents %s as\n%swant\n%s", troubleshootingDocPath, m[1], m[3], want[m[1]])
 		}
 		return strings.TrimSuffix(found, m[3]+"```\n") + want[m[1]] + "```\n"
 	})

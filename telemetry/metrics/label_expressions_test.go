@@ -84,7 +84,7 @@ func TestMatchRestrictsOverride(t *testing.T) {
 		t.Errorf("%d series of istio_requests_total, want 2", n)
 	}
 	if n := strings.Count(got, "istio_response_bytes_count{"); n != 2 {
-		t.Errorf("%d series of istio_response_bytes, want 2: it is not dropped", n)
+		t.Errorf("got %d series of istio_response_bytes, want 2, because the drop does not apply", n)
 	}
 }
 

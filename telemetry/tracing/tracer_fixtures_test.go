@@ -162,7 +162,7 @@ func compareTags(t *testing.T, got, want map[string]string) {
 	}
 	for k := range got {
 		if _, ok := want[k]; !ok {
-			t.Errorf("tag %s = %q is not wanted", k, got[k])
+			t.Errorf("unexpected tag %s = %q", k, got[k])
 		}
 	}
 }

@@ -254,7 +254,7 @@ func sendRequestAndReleaseStream(l *ReservedUpstreamStream, path string) string 
 func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnPoolKey, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
-		f.t.Errorf("a request went on connection %s, want %s", got, want)
+		f.t.Errorf("the request used connection %s, want %s", got, want)
 	}
 	synctest.Wait()
 }

@@ -121,7 +121,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 				now, _ = c.Compile(res)
 			}
 			if got := recompiledResourceNames(before, now); !slices.Equal(got, push.recompiled) {
-				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
+				t.Errorf("%s: recompiled resources = %v, want %v", push.desc, got, push.recompiled)
 			}
 			if now.Version != before.Version+1 || dumpConfig(before) != was {
 				t.Errorf("%s: the previous config changed or the version did not advance by one", push.desc)

@@ -113,7 +113,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			}
 		}
 		if recompiled != push.recompiled {
-			t.Errorf("%s: %d endpoints are made anew, want %d", push.name, recompiled, push.recompiled)
+			t.Errorf("%s: recompiled %d endpoints, want %d", push.name, recompiled, push.recompiled)
 		}
 		large := largeLoadAssignmentThresholdBytes
 		largeLoadAssignmentThresholdBytes = len(r.Serialized) + 1 // disables splitting

@@ -35,7 +35,7 @@ func TestDisconnectAfterFullResponseIsNotFailure(t *testing.T) {
 			e.rec.BytesSent = c.sent
 			e.abortResponse(gone)
 			if (e.phase == phaseComplete) != c.whole {
-				t.Errorf("the answer counts as complete: %v, want %v", e.phase == phaseComplete, c.whole)
+				t.Errorf("response complete = %v, want %v", e.phase == phaseComplete, c.whole)
 			}
 		})
 	}

@@ -412,7 +412,8 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if end, err := s.ReadHead(&message.Head{}); !end || err != nil || c.Reusable() {
-		t.Error("a connection that cannot be asked must not be used again")
+		t.Errorf("ReadHead() = %v, %v, want a complete response on a connection that cannot be reused, since it "+
+			"cannot be polled", end, err)
 	}
 }
 

@@ -100,7 +100,7 @@ func TestShutdownGraceResetsStreams(t *testing.T) {
 		t.Error(err)
 	}
 	if err := waitDone(t, server); err == nil {
-		t.Error("Err must say that streams were cut off")
+		t.Error("Err() = nil, want an error about the aborted streams")
 	}
 }
 

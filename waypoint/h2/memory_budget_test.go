@@ -74,7 +74,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	}
 	tight.addUnreadReceivedBytes(600 << 10)
 	if !tight.isExhausted() {
-		t.Error("new streams must be refused")
+		t.Error("isExhausted() = false, want true so that new streams are refused")
 	}
 }
 

@@ -86,9 +86,8 @@ func TestUnusedWorkersExit(t *testing.T) {
 			time.Sleep(workerTrimInterval + 2*time.Millisecond)
 			w.mu.Lock()
 			if len(w.idleWorkers) != step.idle || w.trimScheduled != (step.idle > 0) {
-				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i,
-					len(w.idleWorkers), step.idle,
-					w.trimScheduled)
+				t.Errorf("step %d: got %d idle workers with trim scheduled = %v, want %d",
+					i, len(w.idleWorkers), w.trimScheduled, step.idle)
 			}
 			w.mu.Unlock()
 		}

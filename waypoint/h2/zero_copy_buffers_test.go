@@ -125,7 +125,8 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
 	} {
 		if o.reserveBufferSpace(c.more); cap(o.buf.b) != c.size || string(o.buf.b) != "x" {
-			t.Errorf("room for %d more: %q in %d bytes, want %d", c.more, o.buf.b, cap(o.buf.b), c.size)
+			t.Errorf(`after reserveBufferSpace(%d), the buffer has %q and capacity %d, want "x" and %d`,
+				c.more, o.buf.b, cap(o.buf.b), c.size)
 		}
 	}
 }

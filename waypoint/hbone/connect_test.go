@@ -74,7 +74,7 @@ func TestConnectHandlesResponses(t *testing.T) {
 						}[c.post]
 						if got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path,
 							h.Fields.Value(header.Baggage), end, err); got != want {
-							t.Errorf("asked %q, want %q", got, want)
+							t.Errorf("CONNECT request = %q, want %q", got, want)
 						}
 						for _, status := range c.statuses {
 							_ = s.WriteHead(&message.Head{Status: status}, c.end)

@@ -60,7 +60,7 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	for i, c := range flood {
 		want := i >= 13
 		if got := open(c, want); got != want {
-			t.Errorf("connection %d of the client that has many: open %v, wanted %v", i, got, want)
+			t.Errorf("connection %d of the flooding client: open = %v, want %v", i, got, want)
 		}
 	}
 	if _, err := openTunnel(t, served, "10.0.0.1:80"); err != nil {

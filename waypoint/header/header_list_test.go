@@ -16,7 +16,7 @@ func TestEveryNameHasItsID(t *testing.T) {
 		}
 	}
 	if Lookup("x-unheard-of") != Other || Lookup("") != Other || Lookup(strings.Repeat("a", 100)) != Other {
-		t.Error("a name that nobody listed must be Other")
+		t.Error("Lookup() of an unlisted name returned a known ID, want Other")
 	}
 }
 

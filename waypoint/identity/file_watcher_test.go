@@ -51,7 +51,7 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 			readAfter("lost events", quiet)
 			wantLines(t, &log, "watching files…overflow")
 			if got := inotify.WatchList(); !slices.Equal(got, []string{late}) {
-				t.Errorf("watched: %q; want the folder that came late", got)
+				t.Errorf("WatchList() = %q, want the directory that was created later", got)
 			}
 
 			close(inotify.Events)

@@ -182,8 +182,8 @@ func TestCARetryDelays(t *testing.T) {
 				for i, st := range steps {
 					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].grpcStatusCode != st.wantCode ||
 						!st.pause.contains(pause) {
-						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].grpcStatusCode, pause,
-							st.wantCode, st.pause.shortest, st.pause.longest)
+						t.Errorf("attempt %d = %v with a pause of %v, want %v with %v to %v",
+							i, got[i].grpcStatusCode, pause, st.wantCode, st.pause.shortest, st.pause.longest)
 					}
 				}
 			})

@@ -38,7 +38,7 @@ func recordNotifications(t *testing.T, s *SecretStore) (wantNotified func(names 
 	return func(names ...string) {
 		t.Helper()
 		if !slices.Equal(got, names) {
-			t.Errorf("told of %q, want %q", got, names)
+			t.Errorf("notified names = %q, want %q", got, names)
 		}
 		got = nil
 	}, cancel

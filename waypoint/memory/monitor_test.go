@@ -49,7 +49,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	bytes := float64(limit)
 	most := int64(maxLiveMemoryFraction*bytes) / (32 << 10)
 	if n := begin(); n < most*8/10 || n > most {
-		t.Errorf("%d of 32 KiB each may begin in an empty process; wanted some %d", n, most)
+		t.Errorf("an empty process admitted %d requests of 32 KiB, want about %d", n, most)
 	}
 	held := make([]byte, limit) // stands in for configuration
 	inFlight.Store(0)

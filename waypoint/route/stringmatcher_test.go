@@ -35,7 +35,7 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 			v := randomString(texts, 6)
 			want := e.Match(v)
 			if got := e.match(v); got != want || want && !strings.HasPrefix(v, e.requiredPrefix) {
-				t.Fatalf("%q and %q: %v, want %v; it begins with %q", expr, v, got, want, e.requiredPrefix)
+				t.Fatalf("pattern %q with prefix %q: match(%q) = %v, want %v", expr, e.requiredPrefix, v, got, want)
 			}
 			if want {
 				matched++

@@ -303,7 +303,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 				Hash: route.HashAddress(m.connInfo.RemoteAddr.Addr()), HasHash: true,
 			})
 			if !slices.Equal(m.dialedPods, []string{h.EndpointKey}) {
-				m.t.Errorf("asked %v, want %s", m.dialedPods, h.EndpointKey)
+				m.t.Errorf("dialed pods = %v, want %s", m.dialedPods, h.EndpointKey)
 			}
 		},
 	} {

@@ -143,7 +143,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
 				if s == lab.Waypoint {
 					if got := countUnresponsiveEndpoints(t, s); got != len(tt.pods) {
-						t.Errorf("/clusters shows %d endpoints without an answer, want %d", got, len(tt.pods))
+						t.Errorf("/clusters shows %d unresponsive endpoints, want %d", got, len(tt.pods))
 					}
 				}
 				for i, fault := range tt.pods {

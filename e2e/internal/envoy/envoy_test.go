@@ -46,7 +46,7 @@ func TestEnvoyStartsServesAndStops(t *testing.T) {
 	body, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil || string(body) != "hello" {
-		t.Errorf("answer %q, error %v; want hello", body, err)
+		t.Errorf(`response body = %q, %v, want "hello"`, body, err)
 	}
 	info, err := p.AdminRequest(ctx, "GET", "/server_info")
 	if err != nil || !strings.Contains(string(info), "/"+envoy.Version+"/") {

@@ -79,8 +79,8 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 		name, wants := reasontext.AttributeName(reasons[0].Attribute),
 			reasontext.FormatExpectedValue(reasons[0].Attribute, reasons[0].Wanted)
 		if name != c.attribute || wants != c.wanted {
-			t.Errorf("%s: %s wanted %s; want %s wanted %s (of %s)", c.rule, name, wants, c.attribute,
-				c.wanted, reasons[0])
+			t.Errorf("%s: attribute and expected value = %s, %s, want %s, %s (reason: %s)",
+				c.rule, name, wants, c.attribute, c.wanted, reasons[0])
 		}
 		if fields := fieldPathsForAttribute(spec.GetRules()[0], name, wants); len(fields) != 1 {
 			t.Errorf("%s: fieldPathsForAttribute() = %v, want one field", c.rule, fields)

@@ -143,7 +143,7 @@ spec: {gatewayClassName: istio-waypoint}
 			services = append(services, r.Service)
 		}
 		if got := strings.Join(slices.Compact(services), " "); got != want {
-			t.Errorf("%s is asked for %s, want %s", gateway, got, want)
+			t.Errorf("Services planned for %s = %s, want %s", gateway, got, want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestHeaderViewSet(t *testing.T) {
 		h := c.of()
 		got := h.Set(c.name, c.value, false)
 		if v, _ := h.JoinedValues(c.name); got != c.want || (v == c.value) != (got == SetHeaderOK) {
-			t.Errorf("%s: %q: outcome %d, want %d; it is %q", c.name, c.value, got, c.want, v)
+			t.Errorf("setting %s to %q: outcome = %d with value %q, want %d", c.name, c.value, got, v, c.want)
 		}
 	}
 }

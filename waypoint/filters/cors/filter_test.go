@@ -118,8 +118,8 @@ func TestCORS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			preflight, got := roundTrip(t, metrics.NewStats(), c.policy, c.method, c.headers...)
 			if preflight != c.preflight || !slices.Equal(got, c.want) {
-				t.Errorf("answered: %v, want %v\n%s\nwant\n%s", preflight, c.preflight, strings.Join(got, "\n"),
-					strings.Join(c.want, "\n"))
+				t.Errorf("handled as a preflight = %v, want %v; headers:\n%s\nwant\n%s",
+					preflight, c.preflight, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 			}
 		})
 	}

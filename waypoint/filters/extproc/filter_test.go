@@ -253,7 +253,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		_, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("a",
 			ParseJSON(t, &extprocv3.ExternalProcessor{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want a word about %s", config, err, want)
+			t.Errorf("compiling %s: error = %v, want it to mention %s", config, err, want)
 		}
 	}
 }

@@ -278,7 +278,7 @@ func TestConfigProblemsAreReported(t *testing.T) {
 		},
 	} {
 		if _, err := NewHTTPFilterCompiler().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want a word about %s", err, want)
+			t.Errorf("New() error = %v, want it to mention %s", err, want)
 		}
 	}
 	if notes := IgnoredSettingWarnings(newTestServiceFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
