@@ -72,9 +72,14 @@ func (g *generator) addRewriteBeforePolicy() {
 		"selector: {matchLabels: {app: cart}}, action: "+g.pick("ALLOW", "DENY")+", rules: [{"+change.rule+"}]")
 }
 
-// addVersionPolicy adds a policy for only one version of cart.
+// addVersionPolicy adds a policy for only one version of cart. The labels that
+// all versions share sort before and after "version", so that an index of one
+// label cannot stand in for matching the whole selector.
 func (g *generator) addVersionPolicy() {
-	labels := join(g.maybe(70, "app: cart"), "version: "+g.pick("v1", "v2", "v2"))
+	for _, o := range g.mesh.OfKind("Deployment") {
+		o.Map("spec.template.metadata.labels")["zone"] = "a"
+	}
+	labels := join(g.maybe(70, "app: cart"), "version: "+g.pick("v1", "v2", "v2"), g.maybe(70, "zone: a"))
 	selector := "selector: {matchLabels: {" + labels + "}}"
 	g.set("AuthorizationPolicy", "shop/version", join(selector, g.pick("action: ALLOW", "action: DENY, rules: [{}]",
 		"action: DENY, rules: [{to: [{operation: {ports: ['8080']}}]}]")))
