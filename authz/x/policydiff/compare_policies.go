@@ -76,6 +76,10 @@ type Report struct {
 	// Unknowns lists the objects on the target's paths that the comparison
 	// disregarded. It is empty if nothing on those paths changed.
 	Unknowns []Unknown `json:"-"`
+	// MissesPlaintext is true if the pods behind the target's waypoint start or
+	// stop requiring mutual TLS, and are not in the input. Plaintext calls to them
+	// bypass the waypoint, so no comparison covers those.
+	MissesPlaintext bool `json:"-"`
 }
 
 // A DecisionChange describes a group of requests whose authorization decision
@@ -170,6 +174,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		return report, nil
 	}
 	report.Unknowns = listUnknowns(was, is)
+	report.MissesPlaintext = !slices.Equal(was.strictPorts, is.strictPorts) && was.hasWaypoint() && is.hasWaypoint()
 	var bypassed []istio.Policy
 	if o.FindBypasses {
 		bypassed = is.bypassedPolicies()

@@ -2,6 +2,7 @@ package policydiff
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -24,6 +25,31 @@ func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
 		for i := range deleted {
 			if n := added.similarity(&deleted[i]); n > best {
 				best, out[added.Object] = n, deleted[i].Object
+			}
+		}
+	}
+	return out
+}
+
+// Aliases maps each Service that only after defines to the Services of both sets
+// that already select its pods on one of its ports. It is a new way to those pods,
+// on which the policies of the other Services do not apply. A headless Service is
+// not, because it offers only the pods' addresses.
+func Aliases(before, after *manifest.Set) map[istio.Object][]istio.Object {
+	out := map[istio.Object][]istio.Object{}
+	for i := range after.Mesh.Services {
+		added := &after.Mesh.Services[i]
+		if added.Headless || before.Service(added.Object) != nil {
+			continue
+		}
+		for j := range before.Mesh.Services {
+			old := &before.Mesh.Services[j]
+			if !old.Headless && isSubset(after, added.Object, old.Object) &&
+				slices.ContainsFunc(added.Ports, func(p istio.Port) bool {
+					_, shared := before.FindServicePort(old.Object, p.Number)
+					return shared
+				}) {
+				out[added.Object] = append(out[added.Object], old.Object)
 			}
 		}
 	}

@@ -31,6 +31,9 @@ type policyRevisionEvaluator struct {
 	unknowns         map[string]*manifest.Unknown // by key
 	findsBypasses    bool
 	rejectsPlaintext bool // some pods reject a client without an identity
+	// strictPorts lists the ports that require mutual TLS, on pods that are behind
+	// a waypoint and not in the input.
+	strictPorts []uint16
 	// key is equal for two evaluators that decide every request in the same way,
 	// unless one of their policies was edited.
 	key string
@@ -75,6 +78,7 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 		if plan.RejectsPlaintext() {
 			j.rejectsPlaintext = true
 			j.addPlan(&key, plan.For(nil), policies)
+			j.addStrictPort(plan)
 		}
 	}
 	j.key = key.String()
@@ -82,6 +86,21 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 		j.enforcedPolicies = append(j.enforcedPolicies, s.Manifests.Policies[i].Policy)
 	}
 	return j, nil
+}
+
+func (j *policyRevisionEvaluator) hasWaypoint() bool {
+	return slices.ContainsFunc(j.listProxiesOnAllPaths(), func(p *proxypath.Proxy) bool {
+		return p.Enforcer == istio.ByWaypoint
+	})
+}
+
+func (j *policyRevisionEvaluator) addStrictPort(plan *proxypath.PossibleProxyChains) {
+	if slices.ContainsFunc(plan.Paths, func(w proxypath.ProxySequence) bool {
+		return len(w.Proxies) > 1 && w.Proxies[1].RejectionReason != "" &&
+			w.Proxies[1].GatewayOrWorkload.Kind != "Workload"
+	}) {
+		j.strictPorts = append(j.strictPorts, plan.DestinationPort)
+	}
 }
 
 // addPlan records what decides the requests of plan, and describes it in key.

@@ -430,6 +430,7 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 	if r.TargetName == "" {
 		all = append(all, r.furtherComparisons(targets)...)
 	}
+	all = append(all, r.aliasComparisons(targets)...)
 	// Secondary comparisons go last, so that they can omit what others report.
 	slices.SortStableFunc(all, func(a, b comparison) int {
 		return cmp.Compare(strconv.FormatBool(a.secondary), strconv.FormatBool(b.secondary))
@@ -446,7 +447,7 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 		if c.err != nil {
 			return nil, fmt.Errorf("%s: %w", c.target, c.err)
 		}
-		key := fmt.Sprint(c.fingerprint, c.secondary)
+		key := fmt.Sprint(c.fingerprint, c.secondary, c.aliasOf)
 		if d := known[key]; d != nil {
 			d.Targets = append(d.Targets, c.target)
 			continue
@@ -477,16 +478,24 @@ type comparison struct {
 	// secondary is true for a comparison whose changes mostly repeat those of
 	// others, such as calls to the addresses of a Service's pods.
 	secondary bool
-	err       error
+	// aliasOf names the Service that stands for a new target on the old side,
+	// because it has the same pods.
+	aliasOf string
+	err     error
 }
 
-func (r *diffCommandRunner) prepareComparisons(target string) (out []comparison) {
+func (r *diffCommandRunner) prepareComparisons(target string) []comparison {
+	return r.preparePair(cmp.Or(r.oldNames[target], target), target)
+}
+
+// preparePair returns the comparisons of target with old in the old input.
+func (r *diffCommandRunner) preparePair(old, target string) (out []comparison) {
 	all := policydiff.TrafficTo(r.parseTarget(target), r.oldAndNewManifests[0], r.oldAndNewManifests[1])
 	if r.TCP {
 		i := max(slices.IndexFunc(all, func(t policydiff.Traffic) bool { return t.TCP }), 0)
 		all = []policydiff.Traffic{{TCP: true, Options: all[i].Options}}
 	}
-	names := [2]string{cmp.Or(r.oldNames[target], target), target}
+	names := [2]string{old, target}
 	for _, t := range all {
 		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
 		c.MaxRequests, c.Clients, c.FindBypasses = r.maxRequestsPerTarget, r.clients, true
@@ -555,12 +564,19 @@ func (r *diffCommandRunner) compare(
 		return nil, err
 	}
 	r.searched = true
+	if c.aliasOf != "" {
+		keepGains(d.Report, c.aliasOf)
+	}
 	d.Changes = slices.DeleteFunc(d.Changes, func(change policydiff.DecisionChange) bool {
 		return c.secondary && !r.listRepeats && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
 	})
 	for _, change := range d.Changes {
 		reported[[2]policydiff.AuthzOutcome{change.Before, change.After}] = true
 		d.CheckCommandLines = append(d.CheckCommandLines, r.checkCommandLine(c.target, &change.ExampleRequest))
+	}
+	if d.MissesPlaintext {
+		r.unknownMessages = appendUnique(r.unknownMessages, []string{"the pods of " + c.target + " start or stop " +
+			"requiring mutual TLS, but plaintext calls to them were not compared: add their workload to the input"})
 	}
 	for _, u := range d.Unknowns {
 		text := "%s is unchanged and was not evaluated, but may affect the result: %s"

@@ -36,6 +36,36 @@ func (r *diffCommandRunner) withNewNames(targets []string) []string {
 	return slices.Compact(out)
 }
 
+// aliasComparisons compares each new Service with the others for its pods.
+func (r *diffCommandRunner) aliasComparisons(targets []string) (out []comparison) {
+	aliases := policydiff.Aliases(r.oldAndNewManifests[0], r.oldAndNewManifests[1])
+	for _, added := range policydiff.Destinations(r.oldAndNewManifests[1]) {
+		name := manifest.ObjectName(added)
+		if r.oldNames[name] != "" || r.TargetName != "" && r.parseTarget(targets[0]) != added {
+			continue
+		}
+		for _, old := range aliases[added] {
+			for _, c := range r.preparePair(manifest.ObjectName(old), name) {
+				c.secondary, c.aliasOf = true, manifest.ObjectName(old)
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}
+
+// keepGains reduces the comparison of a new Service with old, which still exists,
+// to the requests that only the new one allows.
+func keepGains(report *policydiff.Report, old string) {
+	report.PolicyEdits = nil
+	report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.DecisionChange) bool {
+		return c.Bypass || c.ChangeInPermissiveness() <= 0
+	})
+	for i := range report.Changes {
+		report.Changes[i].Before.DecidedBy += ", when these pods are called through " + old
+	}
+}
+
 // describeEdits returns a line for each edited policy, and for each renamed
 // target whose decisions change. It formats names with quote.
 func (r *diffCommandRunner) describeEdits(found []*changedDecisionsForServices, quote func(string) string) []string {
