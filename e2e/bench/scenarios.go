@@ -92,7 +92,7 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: Scenario4Conns99Tunnels, Description: "closed loop, 4 connections × 99 tunnels", InShortSuite: true,
-			HasFloor: true, runLoad: closedLoopLoad(4, 99),
+			HasFloor: true, slow: true, runLoad: closedLoopLoad(4, 99),
 		},
 		{
 			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",

@@ -36,7 +36,7 @@ func filterScenarios() []Scenario {
 			setUpExtraHTTPFilter: addLuaFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
-			Name: "buffer-2x50", slow: true,
+			Name: "buffer-2x50", OnlyInFullSuite: true,
 			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
 			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, setUpExtraHTTPFilter: addBufferFilter,
 			warmUp:  warmUpBufferFilter,
@@ -54,7 +54,7 @@ func filterScenarios() []Scenario {
 			setUpExtraHTTPFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
 		},
 		{
-			Name: "ratelimit-2x50", slow: true,
+			Name: "ratelimit-2x50", OnlyInFullSuite: true,
 			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
 				"local_ratelimit with a total limit only",
 			setUpExtraHTTPFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
