@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"log/slog"
 	"runtime"
 	"runtime/debug"
 	"sync"
@@ -12,12 +11,8 @@ import (
 // operating system after a lot of it has become free: when a large
 // configuration has been compiled, or when many tunnels have gone idle or been
 // closed. An idle Go process would otherwise collect only every two minutes,
-// and keep decoded protobufs and goroutine stacks until then. The
-// FreeMemoryReleaser also releases the executable's pages; see
-// dropResidentExecutablePages.
+// and keep decoded protobufs and goroutine stacks until then.
 type FreeMemoryReleaser struct {
-	Log *slog.Logger
-
 	mu                           sync.Mutex
 	tunnelsIdledOrClosedRecently int // suspended or closed since the last release
 	lastReleaseAt                time.Time
@@ -131,9 +126,5 @@ func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
 		g.mu.Lock()
 		g.timeSpentInLastRelease = time.Since(began)
 		g.mu.Unlock()
-		if err := dropResidentExecutablePages(); err != nil {
-			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher",
-				"error", err)
-		}
 	})
 }
