@@ -59,6 +59,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/authz
+            - github.com/gowaypoint/gowaypoint/internal/lazyregexp
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint

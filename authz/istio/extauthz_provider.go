@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	meshv1alpha1 "istio.io/api/mesh/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // These are short aliases for the long type names of the MeshConfig API.
@@ -129,7 +130,7 @@ func (t *Target) lookupHost(service string) (host string, err error) {
 }
 
 // dnsLabelRegexp matches one label of a host name.
-var dnsLabelRegexp = regexp.MustCompile(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
+var dnsLabelRegexp = lazyregexp.New(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
 
 // validateServiceName returns an error unless service is a host name, an IP
 // address, or of the form namespace/hostname.
@@ -143,11 +144,11 @@ func validateServiceName(service string) error {
 		return bad
 	}
 	ns := strings.TrimPrefix(namespace, "~")
-	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp.MatchString(ns) {
+	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp().MatchString(ns) {
 		return bad
 	}
 	if first, rest, ok := strings.Cut(host, "."); host == "*" ||
-		ok && (first == "*" || dnsLabelRegexp.MatchString(first)) && isHostname(rest) && len(host) <= 255 {
+		ok && (first == "*" || dnsLabelRegexp().MatchString(first)) && isHostname(rest) && len(host) <= 255 {
 		return nil
 	}
 	return bad
@@ -159,7 +160,7 @@ func isHostname(s string) bool {
 		return false
 	}
 	for i, p := range parts {
-		if !dnsLabelRegexp.MatchString(p) && (p != "" || i < len(parts)-1) {
+		if !dnsLabelRegexp().MatchString(p) && (p != "" || i < len(parts)-1) {
 			return false
 		}
 	}

@@ -3,12 +3,12 @@ package istio
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // Validate returns the errors for which [Compile] would reject p under istiod
@@ -337,7 +337,7 @@ func validateTrustDomain(v string) error {
 
 // pathSegmentRegexp matches a valid literal segment of a path template (pchar
 // in RFC 3986).
-var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
+var pathSegmentRegexp = lazyregexp.New(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
 // validatePathOrPathTemplate validates the path v, which may be a template.
 // Braces are allowed only as {*} or {**}, and only as a whole segment.
@@ -358,7 +358,7 @@ func (c *policyValidator) validatePathOrPathTemplate(v string) error {
 		case strings.ContainsAny(segment, "{}"):
 			return fmt.Errorf("invalid path %q: braces are only allowed as {*} or {**}, and must be a whole segment", v)
 		case !isPathTemplate(v):
-		case strict && !pathSegmentRegexp.MatchString(segment):
+		case strict && !pathSegmentRegexp().MatchString(segment):
 			return fmt.Errorf(
 				"invalid path template %q: segment %q is empty or contains a reserved character such as *", v, segment)
 		case strings.Contains(segment, "*"):

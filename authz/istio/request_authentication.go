@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -17,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A RequestAuthentication is an Istio object of that kind. API versions v1 and
@@ -259,7 +260,7 @@ func spaceDelimitedClaims(r jwtRuleWithSourceResource, v Version) []string {
 
 // headerNameRegexp matches the header names that the API allows in
 // outputClaimToHeaders.
-var headerNameRegexp = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
+var headerNameRegexp = lazyregexp.New(`^[-_A-Za-z0-9]+$`)
 
 // checkJWTRule validates r as istiod's admission webhook does. If unvalidated
 // is set, it checks only that the istiod version supports the fields that r
@@ -298,7 +299,7 @@ func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, 
 		switch {
 		case h.GetHeader() == "" || h.GetClaim() == "":
 			c.addError(at, errors.New("header and claim must both be set"))
-		case !headerNameRegexp.MatchString(h.GetHeader()):
+		case !headerNameRegexp().MatchString(h.GetHeader()):
 			c.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}

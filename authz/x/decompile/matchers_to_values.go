@@ -2,7 +2,6 @@ package decompile
 
 import (
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A policyValuesByAttribute lists the AuthorizationPolicy values from which
@@ -138,11 +138,11 @@ func metadataPath(m *matcherv3.MetadataMatcher) []string {
 }
 
 var (
-	namespacePattern       = regexp.MustCompile(`^\.\*/ns/(.*)/\.\*$`)
-	serviceAccountPattern  = regexp.MustCompile(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*)\(/\.\+\)\?$`)
-	trustDomainPattern     = regexp.MustCompile(`^spiffe://(.*)/\.\*$`)
-	principalSuffixPattern = regexp.MustCompile(`^spiffe://\.\*(.*)$`)
-	escapedCharPattern     = regexp.MustCompile(`\\(.)`)
+	namespacePattern       = lazyregexp.New(`^\.\*/ns/(.*)/\.\*$`)
+	serviceAccountPattern  = lazyregexp.New(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*)\(/\.\+\)\?$`)
+	trustDomainPattern     = lazyregexp.New(`^spiffe://(.*)/\.\*$`)
+	principalSuffixPattern = lazyregexp.New(`^spiffe://\.\*(.*)$`)
+	escapedCharPattern     = lazyregexp.New(`\\(.)`)
 )
 
 func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
@@ -175,7 +175,7 @@ func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
 // recompiled to confirm that it is correct.
 func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByAttribute {
 	plain := func(s string) string {
-		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
+		return escapedCharPattern().ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
 	}
 	expr := m.GetSafeRegex().GetRegex()
 	switch p := m.GetMatchPattern().(type) {
@@ -196,18 +196,18 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByA
 		if expr == ".+" {
 			return policyValuesByAttribute{"source.principal": "*"}
 		}
-		if f := serviceAccountPattern.FindStringSubmatch(expr); f != nil {
+		if f := serviceAccountPattern().FindStringSubmatch(expr); f != nil {
 			return policyValuesByAttribute{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
 		}
-		if f := namespacePattern.FindStringSubmatch(expr); f != nil {
+		if f := namespacePattern().FindStringSubmatch(expr); f != nil {
 			return policyValuesByAttribute{"source.namespace": plain(f[1])}
 		}
 		out := policyValuesByAttribute{}
-		if f := trustDomainPattern.FindStringSubmatch(expr); f != nil {
-			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
+		if f := trustDomainPattern().FindStringSubmatch(expr); f != nil {
+			out["source.trustDomain"] = escapedCharPattern().ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
 				"$1")
 		}
-		if f := principalSuffixPattern.FindStringSubmatch(expr); f != nil {
+		if f := principalSuffixPattern().FindStringSubmatch(expr); f != nil {
 			out["source.principal"] = "*" + plain(f[1])
 		}
 		return out

@@ -3,7 +3,6 @@ package lint
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,22 +10,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // regexpSyntaxPattern matches character sequences that are typical of regular
 // expressions and rarely occur in paths.
-var regexpSyntaxPattern = regexp.MustCompile(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
+var regexpSyntaxPattern = lazyregexp.New(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
 
 // pathVariablePattern matches a variable path segment as routers and OpenAPI
 // write it, such as /{id} or /:id.
-var pathVariablePattern = regexp.MustCompile(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
+var pathVariablePattern = lazyregexp.New(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
 
 func (l *linter) checkPath(x lintedPolicyValue) {
 	v := x.value
 	switch {
 	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
 		return
-	case regexpSyntaxPattern.MatchString(v):
+	case regexpSyntaxPattern().MatchString(v):
 		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeEffectOfUnmatchableValue())
 		if as, same := regexpToPathPatterns(v); same {
 			x.addFindingWithReplacement(l, "path-regex", text, as...)
@@ -40,11 +40,11 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 					"/api/{**})")
 		}
 		return
-	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
+	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern().MatchString(v):
 		x.addFindingWithReplacement(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
 				"number of segments), %s", v, x.describeEffectOfUnmatchableValue()),
-			pathVariablePattern.ReplaceAllString(v, "/{*}"))
+			pathVariablePattern().ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
 		x.reportFinding(l, "path-form",
@@ -84,7 +84,7 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 
 // segmentRegexpPattern matches a regular expression that represents exactly one
 // path segment, such as [^/]+.
-var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
+var segmentRegexpPattern = lazyregexp.New(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
 
 // regexpToPathPatterns approximates a regular expression with path patterns
 // that an AuthorizationPolicy supports. For example, "/api/.*" becomes
@@ -107,7 +107,7 @@ func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 	segments := strings.Split(v, "/")
 	whole, same := false, true
 	for i, s := range segments {
-		if segmentRegexpPattern.MatchString(s) {
+		if segmentRegexpPattern().MatchString(s) {
 			segments[i], whole, same = "{*}", true, same && strings.HasPrefix(s, "[^/]")
 		} else if strings.ContainsAny(s, `[]()|+*?\{}^$`) {
 			return nil, false
@@ -368,7 +368,7 @@ func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) 
 }
 
 // headerNamePattern matches a token as defined in RFC 9110, section 5.6.2.
-var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
+var headerNamePattern = lazyregexp.New("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
 func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
 	named, ok := strings.CutPrefix(t.FieldOrConditionName, "request.headers[")
@@ -389,7 +389,7 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
 		}[lower]
 		l.reportFinding(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
 			"use to.operation."+fields[lower])
-	case !headerNamePattern.MatchString(header):
+	case !headerNamePattern().MatchString(header):
 		l.reportFinding(p, "header-name", at,
 			fmt.Sprintf("%q is not a valid header name, %s", header, p.describeEffectOfUnmatchableRule()),
 			"use only the name, as in "+

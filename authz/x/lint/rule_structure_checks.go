@@ -2,13 +2,13 @@ package lint
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // checkYAMLLayoutOfRules runs the lint checks that concern the layout of each
@@ -102,7 +102,7 @@ func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 
 // publicPathPattern matches paths that are usually open to all clients, such as
 // probes, logins and resources that browsers fetch automatically.
-var publicPathPattern = regexp.MustCompile(
+var publicPathPattern = lazyregexp.New(
 	`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
 		`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
 		`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
@@ -133,7 +133,7 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 		}
 		known := 0
 		for _, path := range paths {
-			if path == "/" || publicPathPattern.MatchString(path) {
+			if path == "/" || publicPathPattern().MatchString(path) {
 				known++
 			}
 		}

@@ -3,12 +3,12 @@ package lint
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // checkValues checks the individual values and value lists of every policy.
@@ -156,7 +156,7 @@ func wildcardPathToURITemplate(v string) string {
 }
 
 // kubernetesNamePattern matches a Kubernetes name that may contain wildcards.
-var kubernetesNamePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
+var kubernetesNamePattern = lazyregexp.New(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
 func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	v := x.value
@@ -220,16 +220,16 @@ func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	}
 	switch {
 	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" &&
-		kubernetesNamePattern.MatchString(parts[2]) && kubernetesNamePattern.MatchString(parts[4]):
+		kubernetesNamePattern().MatchString(parts[2]) && kubernetesNamePattern().MatchString(parts[4]):
 		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
 		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
 		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local"+v)
-	case len(parts) == 2 && kubernetesNamePattern.MatchString(parts[0]) && kubernetesNamePattern.MatchString(parts[1]):
+	case len(parts) == 2 && kubernetesNamePattern().MatchString(parts[0]) && kubernetesNamePattern().MatchString(parts[1]):
 		x.reportFinding(l, "principal-form", never,
 			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
-	case len(parts) == 1 && kubernetesNamePattern.MatchString(v):
+	case len(parts) == 1 && kubernetesNamePattern().MatchString(v):
 		x.reportFinding(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
 			"cluster.local/ns/%s/sa/%s", x.containingPolicy.Namespace, v))
 	default:
@@ -266,7 +266,7 @@ func (l *linter) checkNamespace(x lintedPolicyValue) {
 	v := x.value
 	parts := strings.Split(v, "/")
 	switch {
-	case !kubernetesNamePattern.MatchString(v):
+	case !kubernetesNamePattern().MatchString(v):
 		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeEffectOfUnmatchableValue())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
@@ -288,8 +288,8 @@ func (l *linter) checkNamespace(x lintedPolicyValue) {
 func (l *linter) checkServiceAccount(x lintedPolicyValue) {
 	v := x.value
 	parts := strings.Split(v, "/")
-	if len(parts) <= 2 && !strings.Contains(v, "*") && kubernetesNamePattern.MatchString(parts[0]) &&
-		kubernetesNamePattern.MatchString(parts[len(parts)-1]) {
+	if len(parts) <= 2 && !strings.Contains(v, "*") && kubernetesNamePattern().MatchString(parts[0]) &&
+		kubernetesNamePattern().MatchString(parts[len(parts)-1]) {
 		return
 	}
 	hint := "use <service account> for one in namespace " + x.containingPolicy.Namespace + ", or <namespace>/<service account>"
@@ -326,14 +326,14 @@ const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH P
 
 // grpcMethodPattern matches a gRPC service and method, such as shop.Stock/List
 // or /shop.Stock/*.
-var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
+var grpcMethodPattern = lazyregexp.New(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
 
 func (l *linter) checkMethod(x lintedPolicyValue) {
 	v := x.value
 	upper := strings.ToUpper(v)
 	switch {
-	case l.checkInnerWildcard(x), strings.Contains(v, "*") && !grpcMethodPattern.MatchString(v):
-	case grpcMethodPattern.MatchString(v):
+	case l.checkInnerWildcard(x), strings.Contains(v, "*") && !grpcMethodPattern().MatchString(v):
+	case grpcMethodPattern().MatchString(v):
 		x.reportFinding(l, "method-form",
 			fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
 				"POST, %s", v, x.describeEffectOfUnmatchableValue()),

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"runtime"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A parallelFileParser parses files concurrently on all CPUs and passes them to
@@ -108,7 +109,7 @@ func parseSource(s SourceFile) parsedFile {
 // its parse errors.
 func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
 	if r.maySkipInvalidFile() && bytes.Contains(p.utf8Content, []byte("#@")) &&
-		yttTemplatePattern.Match(p.utf8Content) {
+		yttTemplatePattern().Match(p.utf8Content) {
 		r.skipFile(s.Name, p.utf8Content, "is a ytt template; pass the output of ytt instead")
 		return
 	}
@@ -117,7 +118,7 @@ func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
 			return
 		}
 		for _, e := range p.errors {
-			if mark := placeholderPattern.Find(p.utf8Content); mark != nil {
+			if mark := placeholderPattern().Find(p.utf8Content); mark != nil {
 				e.Problem += fmt.Sprintf("; the file has unresolved placeholders such as %s, so pass the rendered "+
 					"file instead", mark)
 			}
@@ -133,4 +134,4 @@ func (r *manifestReader) readParsedFile(s SourceFile, p parsedFile) {
 // placeholderPattern matches the placeholders that other tools substitute:
 // ${NAMESPACE} (envsubst, Flux), $(NAMESPACE) (kustomize) and {{
 // .Values.namespace }} (Helm).
-var placeholderPattern = regexp.MustCompile(`\$\{[A-Za-z_]\w*[^}]*\}|\$\([A-Z_]+\)|\{\{[^}]*\}\}`)
+var placeholderPattern = lazyregexp.New(`\$\{[A-Za-z_]\w*[^}]*\}|\$\([A-Z_]+\)|\{\{[^}]*\}\}`)

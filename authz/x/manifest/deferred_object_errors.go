@@ -110,7 +110,7 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 			k := SkippedManifest{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
-			if enforcingProxySettingsPattern.Match(s.objectText) {
+			if enforcingProxySettingsPattern().Match(s.objectText) {
 				k.ImpactOnAuthorization = ImpactEnforcingProxies
 			}
 			r.recordSkippedManifest(k, s.objectText)

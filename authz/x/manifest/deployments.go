@@ -81,7 +81,7 @@ func (p *deploymentPlanner) withoutAlternatives(all []appliedDir) []appliedDir {
 // or Gateway. Applications may have other files in common, such as a policy.
 func (p *deploymentPlanner) shareBase(a, b string) bool {
 	for path := range p.includedBy(a) {
-		if p.includedBy(b)[path] && !p.walkedDirs[path] && selectablePattern.Match(readFileWithinLimit(path)) {
+		if p.includedBy(b)[path] && !p.walkedDirs[path] && selectablePattern().Match(readFileWithinLimit(path)) {
 			return true
 		}
 	}
@@ -210,7 +210,7 @@ func (w *inputFileWalker) recordIfLeftOut(file string, deployed map[string]bool)
 	}
 	const reason = "is not included by a kustomization, so it is not deployed"
 	text := readFileWithinLimit(file)
-	hasPolicies := embeddedPolicyPattern.Match(text) && textDefinesIstioPolicies(text)
+	hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text)
 	w.enqueue(func(r *manifestReader) {
 		r.recordUnusedFileOrObject(SourceLocation{File: file}, "file", reason)
 		if hasPolicies {

@@ -111,7 +111,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 				// either.
 				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
 					"/"))), "/")
-				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
+				if placeholderPattern().MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
 					k.ImpactOnAuthorization = ImpactUnknown
 				}
 			} else if namespace != "" {
@@ -210,7 +210,7 @@ func (w *inputFileWalker) recordSkippedPatches(
 					skip.File, skip.Line, text = path, 0, append(text, data...)
 				}
 			}
-			if (securityKindPattern.Match(text) || enforcingProxySettingsPattern.Match(text)) &&
+			if (securityKindPattern().Match(text) || enforcingProxySettingsPattern().Match(text)) &&
 				!w.isExcluded(skip.File) {
 				found = true
 				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, text) })

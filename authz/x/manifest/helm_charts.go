@@ -5,22 +5,23 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 var (
 	// helmControlLinePattern matches a line that consists only of a template
 	// action that prints nothing.
-	helmControlLinePattern = regexp.MustCompile(
+	helmControlLinePattern = lazyregexp.New(
 		`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
 	// helmOutputLinePattern matches a line that consists only of a template
 	// action, which can print arbitrary YAML.
-	helmOutputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
+	helmOutputLinePattern = lazyregexp.New(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
 	// helmValuesKeyPattern matches a use of .Values and captures the top-level
 	// key.
-	helmValuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
+	helmValuesKeyPattern = lazyregexp.New(`\.Values(?:\.(\w+))?`)
 )
 
 // summarizePoliciesInHelmTemplate returns the namespace, action and target
@@ -28,7 +29,7 @@ var (
 // literal values. It parses the template with its {{ }} actions removed, and
 // returns nil if that fails.
 func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []templatedPolicySummary {
-	if yttTemplatePattern.Match(text) {
+	if yttTemplatePattern().Match(text) {
 		return nil
 	}
 	var scopes []templatedPolicySummary
@@ -37,9 +38,9 @@ func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []template
 		if !textDefinesIstioPolicies(d) {
 			continue
 		}
-		d = helmControlLinePattern.ReplaceAll(d, nil)
-		open := helmOutputLinePattern.Match(d)
-		d = placeholderPattern.ReplaceAllLiteral(helmOutputLinePattern.ReplaceAll(d, nil), []byte("$(VALUE)"))
+		d = helmControlLinePattern().ReplaceAll(d, nil)
+		open := helmOutputLinePattern().Match(d)
+		d = placeholderPattern().ReplaceAllLiteral(helmOutputLinePattern().ReplaceAll(d, nil), []byte("$(VALUE)"))
 		valid := true
 		p := documentParser{onError: func(int, string) { valid = false }}
 		n := p.parseYAML(d)
@@ -75,7 +76,7 @@ func readHelmTemplateDependencies(file string, template []byte) []byte {
 		inputs = bytes.Join(readMatchingFiles(dir, "_*"), nil)
 	}
 	keys := map[string]bool{}
-	for _, m := range helmValuesKeyPattern.FindAllSubmatch(slices.Concat(template, inputs), -1) {
+	for _, m := range helmValuesKeyPattern().FindAllSubmatch(slices.Concat(template, inputs), -1) {
 		keys[string(m[1])] = true
 	}
 	for _, text := range readMatchingFiles(filepath.Dir(dir), "*values*") {
@@ -124,7 +125,7 @@ func readFileWithinLimit(path string) []byte {
 
 // nonIstiodHelmChartNameRegexp matches the names of Istio-related charts that
 // do not install istiod.
-var nonIstiodHelmChartNameRegexp = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
+var nonIstiodHelmChartNameRegexp = lazyregexp.New(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
 // installsIstiod reports whether the named chart installs istiod, so that its
 // readMeshConfig value configures the mesh. Other charts, including ztunnel's,
@@ -132,7 +133,7 @@ var nonIstiodHelmChartNameRegexp = regexp.MustCompile(`ztunnel|gateway|ingress|e
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
-		strings.Contains(chart, "istio") && !nonIstiodHelmChartNameRegexp.MatchString(name)
+		strings.Contains(chart, "istio") && !nonIstiodHelmChartNameRegexp().MatchString(name)
 }
 
 // chartNameOf returns the chart of a Flux HelmRelease or an Argo CD
@@ -163,7 +164,7 @@ func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
 
 // embeddedPolicyPattern matches a policy in the values of a Helm release, for
 // example in extraObjects.
-var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
+var embeddedPolicyPattern = lazyregexp.New(`apiVersion\W{1,5}security\.istio\.io`)
 
 // markPoliciesInHelmValuesSkipped looks for policies in the values that the
 // Helm release o passes to its chart. Such policies are not evaluated, so it
@@ -172,7 +173,7 @@ func (r *manifestReader) markPoliciesInHelmValuesSkipped(o *kubeObject) {
 	if o.Spec == nil || !r.options.SkipUnreadableInput {
 		return
 	}
-	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
+	if text := o.Spec.toJSON(); embeddedPolicyPattern().Match(text) {
 		at := r.objectOriginOf(o).FieldLocation("")
 		r.recordSkippedManifest(SkippedManifest{
 			File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy,

@@ -195,9 +195,9 @@ func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) 
 	if n.isFreeOfPlaceholders() {
 		return // common case; avoids building paths
 	}
-	if n.kind == kindString && placeholderPattern.MatchString(n.scalarText) {
+	if n.kind == kindString && placeholderPattern().MatchString(n.scalarText) {
 		o.objectDecoder.addErrorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
-			placeholderPattern.FindString(n.scalarText))
+			placeholderPattern().FindString(n.scalarText))
 	}
 	for i := range n.objectMembers {
 		o.rejectUnresolvedTemplateVars(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
@@ -212,7 +212,7 @@ func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) 
 func (n *documentNode) isFreeOfPlaceholders() bool {
 	return n == nil ||
 		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
-			!placeholderPattern.MatchString(n.scalarText)) &&
+			!placeholderPattern().MatchString(n.scalarText)) &&
 			!slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
 				return !m.value.isFreeOfPlaceholders()
 			}) &&

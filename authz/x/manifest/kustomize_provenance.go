@@ -67,7 +67,7 @@ func policiesInFile(path string) []*parsedDocument {
 		return nil
 	}
 	data, err := os.ReadFile(path)
-	if err != nil || !policyKindPattern.Match(data) {
+	if err != nil || !policyKindPattern().Match(data) {
 		return nil
 	}
 	var out []*parsedDocument
@@ -97,7 +97,7 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 			}
 			if merged = append(merged, found...); found == nil &&
 				(isPolicyKind(patch.memberValue("target").stringField("kind")) ||
-					policyKindPattern.MatchString(patch.stringField("patch")+patch.scalarText)) {
+					policyKindPattern().MatchString(patch.stringField("patch")+patch.scalarText)) {
 				others = append(others, at)
 			}
 		}

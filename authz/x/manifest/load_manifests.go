@@ -10,12 +10,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // Options configures [Load] and [Read].
@@ -434,14 +434,14 @@ func (r *manifestReader) finishManifestSet() (*Set, error) {
 
 // policyKindPattern matches, in unparsed text, the policy kinds, which must
 // never be silently ignored.
-var policyKindPattern = regexp.MustCompile(`\bkind\W{1,4}(AuthorizationPolicy|RequestAuthentication)\b`)
+var policyKindPattern = lazyregexp.New(`\bkind\W{1,4}(AuthorizationPolicy|RequestAuthentication)\b`)
 
 // kindLinePattern captures the kinds of objects in unparsed text.
-var kindLinePattern = regexp.MustCompile(`(?m)^[ "]*kind\W{1,4}(\w+)`)
+var kindLinePattern = lazyregexp.New(`(?m)^[ "]*kind\W{1,4}(\w+)`)
 
 // yttTemplatePattern matches a ytt template. ytt directives are comments, so a
 // template parses as valid YAML but with the wrong content.
-var yttTemplatePattern = regexp.MustCompile(`(?m)[:-] +#@ [\w.]+[(.]|^ *#@ ?(load\(|(if|for|def)[ /]|(data|overlay)/)`)
+var yttTemplatePattern = lazyregexp.New(`(?m)[:-] +#@ [\w.]+[(.]|^ *#@ ?(load\(|(if|for|def)[ /]|(data|overlay)/)`)
 
 // The reasons for skipping a file.
 const (
@@ -454,7 +454,7 @@ const (
 )
 
 // meshConfigPattern matches unparsed text that may configure istiod.
-var meshConfigPattern = regexp.MustCompile(
+var meshConfigPattern = lazyregexp.New(
 	`(?s)(istiod|IstioOperator|sailoperator).*meshConfig|name\W{1,4}istio\b.*\bmesh"?:|\bmesh"?:.*name\W{1,4}istio\b`)
 
 // handleUnparsableFile handles a file that cannot be parsed. It returns true if
@@ -466,7 +466,7 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	switch {
 	case template && r.maySkipInvalidFile():
 		r.skipFile(file, data, skipReasonHelmTemplate)
-	case r.maySkipInvalidFile() && textDefinesIstioPolicies(data) && placeholderPattern.Match(data):
+	case r.maySkipInvalidFile() && textDefinesIstioPolicies(data) && placeholderPattern().Match(data):
 		r.skipFile(file, data, skipReasonPlaceholders)
 	case textDefinesIstioPolicies(data) || !r.currentFileIsFromDirScan:
 		if template {
@@ -475,8 +475,8 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 		return template
 	case template:
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
-	case meshConfigPattern.Match(data),
-		!r.maySkipInvalidFile() && slices.ContainsFunc(kindLinePattern.FindAllSubmatch(data, -1), places):
+	case meshConfigPattern().Match(data),
+		!r.maySkipInvalidFile() && slices.ContainsFunc(kindLinePattern().FindAllSubmatch(data, -1), places):
 		return false
 	case r.maySkipInvalidFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
 		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
@@ -512,7 +512,7 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case r.currentFileIsFromDirScan && isHelmValuesOfNonIstiodChart(at.File, n):
 		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
 	case r.currentFileIsFromDirScan && r.isOtherToolConfig(n, kind):
-		if text := n.toJSON(); r.maySkipInvalidFile() && embeddedPolicyPattern.Match(text) &&
+		if text := n.toJSON(); r.maySkipInvalidFile() && embeddedPolicyPattern().Match(text) &&
 			textDefinesIstioPolicies(text) {
 			r.recordSkippedManifest(SkippedManifest{
 				File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,

@@ -2,12 +2,12 @@ package manifest
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	meshconfig "istio.io/api/mesh/v1alpha1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A Set holds the policies and mesh configuration read from the input. It is
@@ -177,7 +177,7 @@ func (s *Set) AddSourceLocationsToErrors(err error) error {
 	var out Errors
 	for _, one := range flattenErrors(err) {
 		e := &Error{Problem: one.Error()}
-		if m := policyErrorPattern.FindStringSubmatch(e.Problem); m != nil {
+		if m := policyErrorPattern().FindStringSubmatch(e.Problem); m != nil {
 			at := func(string) SourceLocation { return SourceLocation{} }
 			if p := s.Policy(m[2], m[3]); p != nil && m[1] == "AuthorizationPolicy" {
 				at = p.FieldLocation
@@ -201,7 +201,7 @@ func (s *Set) AddSourceLocationsToErrors(err error) error {
 
 // policyErrorPattern matches an error from package istio. It captures the kind,
 // namespace, name, optional field and message.
-var policyErrorPattern = regexp.MustCompile(
+var policyErrorPattern = lazyregexp.New(
 	`^(AuthorizationPolicy|RequestAuthentication) ([^/ ]*)/([^: ]*): (?:([a-zA-Z]+[a-zA-Z0-9.\[\]]*): )?((?s:.*))$`)
 
 func flattenErrors(err error) []error {

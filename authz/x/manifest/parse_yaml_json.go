@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // maxAliasExpansions limits the number of values that YAML aliases may add to a
@@ -136,10 +137,10 @@ func isYAML(text []byte) bool {
 	return err == nil || err == io.EOF
 }
 
-var yamlErrorPattern = regexp.MustCompile(`^(?:yaml: )?(?:line (\d+): )?(.*)`)
+var yamlErrorPattern = lazyregexp.New(`^(?:yaml: )?(?:line (\d+): )?(.*)`)
 
 func splitYAMLError(err error) (line int, problem string) {
-	m := yamlErrorPattern.FindStringSubmatch(strings.ReplaceAll(err.Error(), "\n", " "))
+	m := yamlErrorPattern().FindStringSubmatch(strings.ReplaceAll(err.Error(), "\n", " "))
 	line, convErr := strconv.Atoi(m[1])
 	if convErr != nil {
 		line = 1

@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -9,6 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // decodeProto decodes n into a protobuf message. By default it accepts only
@@ -31,12 +32,12 @@ func (p *objectDecoder) decodeProto(path string, n *documentNode, into proto.Mes
 	}
 }
 
-var protoErrorPositionPattern = regexp.MustCompile(`^proto:[\s\x{a0}]*(syntax error )?(\(line \d+:\d+\): )?`)
+var protoErrorPositionPattern = lazyregexp.New(`^proto:[\s\x{a0}]*(syntax error )?(\(line \d+:\d+\): )?`)
 
 // protoErrorMessage returns the message of a protojson error without its
 // position, which refers to intermediate JSON that the user never sees.
 func protoErrorMessage(err error) string {
-	return strings.ReplaceAll(protoErrorPositionPattern.ReplaceAllString(err.Error(), ""), "\u00a0", " ")
+	return strings.ReplaceAll(protoErrorPositionPattern().ReplaceAllString(err.Error(), ""), "\u00a0", " ")
 }
 
 // checkMessage reports everything in n that protojson would reject. Unlike

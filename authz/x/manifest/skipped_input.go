@@ -5,11 +5,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // An ImpactOfSkippedManifest classifies a manifest that could not be evaluated,
@@ -149,7 +149,7 @@ func (s *Set) InvalidObjectIn(namespace string) error {
 // emptyIfHasTemplateVariable returns text, or "" if text contains an unexpanded
 // template variable such as ${NAMESPACE} or {{ .Values.namespace }}.
 func emptyIfHasTemplateVariable(text string) string {
-	if placeholderPattern.MatchString(text) {
+	if placeholderPattern().MatchString(text) {
 		return ""
 	}
 	return text
@@ -187,15 +187,15 @@ func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 }
 
 var (
-	variableNamePattern = regexp.MustCompile(`\$\{(\w+)`)
+	variableNamePattern = lazyregexp.New(`\$\{(\w+)`)
 	// securityKindPattern matches the kinds of security.istio.io in unparsed
 	// text.
-	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
+	securityKindPattern = lazyregexp.New(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
 	// enforcingProxySettingsPattern matches the settings that select which
 	// proxies enforce policies.
-	enforcingProxySettingsPattern = regexp.MustCompile(
+	enforcingProxySettingsPattern = lazyregexp.New(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
-	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
+	nameFieldPattern = lazyregexp.New(`\bname"?: *["']?([\w.-]+)`)
 )
 
 // textDefinesIstioPolicies reports whether unparsed text defines Istio
@@ -203,7 +203,7 @@ var (
 // which also mention the kinds.
 func textDefinesIstioPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
-	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
+	return securityKindPattern().Match(text) && !contains("kind: CustomResourceDefinition") &&
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
@@ -211,7 +211,7 @@ func textDefinesIstioPolicies(text []byte) bool {
 // Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
 func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
-	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
+	for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
 		k.unresolvedVariableNames = append(k.unresolvedVariableNames, string(m[1]))
 	}
 	r.loadedManifests.SkippedInputs = append(r.loadedManifests.SkippedInputs, k)
@@ -230,7 +230,7 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 			// It adds policies, but modifies none.
 			k.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
-	case enforcingProxySettingsPattern.Match(text):
+	case enforcingProxySettingsPattern().Match(text):
 		k.ImpactOnAuthorization, k.possiblyDefinedObjects = ImpactEnforcingProxies, guessKubeObjectsInRawText(text)
 	case reason == skipReasonInvalidYAML:
 		if k.possiblyDefinedObjects = guessKubeObjectsInRawText(text); k.possiblyDefinedObjects == nil {
@@ -250,9 +250,9 @@ func guessKubeObjectsInRawText(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
-		kind := kindLinePattern.FindSubmatch(d)
+		kind := kindLinePattern().FindSubmatch(d)
 		_, metadata, _ := bytes.Cut(d, []byte("metadata"))
-		name := nameFieldPattern.FindSubmatch(metadata)
+		name := nameFieldPattern().FindSubmatch(metadata)
 		if kind != nil && name != nil &&
 			slices.Contains([]string{"Service", "ServiceEntry", "Gateway", "Namespace"}, string(kind[1])) {
 			objects = append(objects, istio.Object{Kind: string(kind[1]), Name: string(name[1])})

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // An Unknown is an object that can affect requests in a way that the model does
@@ -117,7 +117,7 @@ func (r *manifestReader) newMeshObject(at SourceLocation, n *documentNode, kind 
 		o.Reason = "its effect is not evaluated"
 	} else if fields := mesh.UnknownFields(kind, spec); fields != nil {
 		o.Reason = "spec." + strings.Join(fields, " and spec.") + " is not evaluated"
-	} else if placeholderPattern.Match(o.text) && r.options.SkipUnreadableInput && kind != "DestinationRule" {
+	} else if placeholderPattern().Match(o.text) && r.options.SkipUnreadableInput && kind != "DestinationRule" {
 		o.Reason = "it has unresolved placeholders"
 	}
 	selector := stringMap(o.spec.memberValue("workloadSelector").memberValue("labels"))
@@ -264,7 +264,7 @@ func (r *manifestReader) readPlugin(o *meshObject) {
 
 // harmlessFilter matches the names and types of Envoy's filters that neither
 // change what policies see nor authorize requests.
-var harmlessFilter = regexp.MustCompile(
+var harmlessFilter = lazyregexp.New(
 	`^(envoy\.filters\.http\.(local_ratelimit|ratelimit|compressor|buffer|grpc_stats)|istio\.stats)$`)
 
 // harmlessSettings lists the fields that an EnvoyFilter may merge into a route
@@ -285,7 +285,7 @@ func isHarmlessPatch(p *documentNode) bool {
 		return value.memberValue("transport_socket") == nil || patch.stringField("operation") == "ADD"
 	case p.stringField("applyTo") == "HTTP_FILTER":
 		return strings.HasPrefix(patch.stringField("operation"), "INSERT") &&
-			harmlessFilter.MatchString(value.stringField("name"))
+			harmlessFilter().MatchString(value.stringField("name"))
 	}
 	return patch.stringField("operation") == "MERGE" && mergesHarmlessSettings(value)
 }
@@ -295,7 +295,7 @@ func mergesHarmlessSettings(n *documentNode) bool {
 		if slices.Contains([]string{"typed_config", "typed_per_filter_config", "route"}, m.name) {
 			return !mergesHarmlessSettings(m.value)
 		}
-		return !slices.Contains(harmlessSettings, m.name) && !harmlessFilter.MatchString(m.name)
+		return !slices.Contains(harmlessSettings, m.name) && !harmlessFilter().MatchString(m.name)
 	})
 }
 
@@ -388,7 +388,7 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 		switch {
 		case n == nil:
 		case n.kind == kindString:
-			if embeddedPolicyPattern.MatchString(n.scalarText) && securityKindPattern.MatchString(n.scalarText) {
+			if embeddedPolicyPattern().MatchString(n.scalarText) && securityKindPattern().MatchString(n.scalarText) {
 				k.skippedPolicies = append(k.skippedPolicies, templatedPolicySummary{action: "ALLOW"})
 			}
 		case isSecurityKind(n.stringField("kind")) &&

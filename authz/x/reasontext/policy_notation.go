@@ -6,11 +6,11 @@
 package reasontext
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // AttributeName returns the user-facing name of the attribute of an
@@ -58,15 +58,15 @@ func AttributeName(name string) string {
 const quotedStringExpr = `"(?:[^"\\]|\\.)*"`
 
 var (
-	matcherPattern = regexp.MustCompile(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr +
+	matcherPattern = lazyregexp.New(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr +
 		`|[^ "]\S*)( in any case)?`)
-	listMatcherPattern = regexp.MustCompile(`a list with (` + quotedStringExpr + `|(?:prefix|suffix) ` +
+	listMatcherPattern = lazyregexp.New(`a list with (` + quotedStringExpr + `|(?:prefix|suffix) ` +
 		quotedStringExpr + `|regex "\.\+")`)
 
-	namespacePattern       = regexp.MustCompile(`^(?:\.\*|spiffe://.*)/ns/(.*?)/(?:\.\*|sa/\.\*)$`)
-	serviceAccountPattern  = regexp.MustCompile(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*?)\(/\.\+\)\?$`)
-	trustDomainPattern     = regexp.MustCompile(`^spiffe://(.*)/\.\*$`)
-	principalSuffixPattern = regexp.MustCompile(`^spiffe://\.\*(.*)$`)
+	namespacePattern       = lazyregexp.New(`^(?:\.\*|spiffe://.*)/ns/(.*?)/(?:\.\*|sa/\.\*)$`)
+	serviceAccountPattern  = lazyregexp.New(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*?)\(/\.\+\)\?$`)
+	trustDomainPattern     = lazyregexp.New(`^spiffe://(.*)/\.\*$`)
+	principalSuffixPattern = lazyregexp.New(`^spiffe://\.\*(.*)$`)
 )
 
 const spiffePrefix = "spiffe://"
@@ -79,9 +79,9 @@ const spiffePrefix = "spiffe://"
 func FormatExpectedValue(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
-	text = listMatcherPattern.ReplaceAllString(text, "$1")
-	text = matcherPattern.ReplaceAllStringFunc(text, func(part string) string {
-		m := matcherPattern.FindStringSubmatch(part)
+	text = listMatcherPattern().ReplaceAllString(text, "$1")
+	text = matcherPattern().ReplaceAllStringFunc(text, func(part string) string {
+		m := matcherPattern().FindStringSubmatch(part)
 		kind, value := strings.TrimSpace(m[1]), m[2]
 		if kind == "template" {
 			return strconv.Quote(formatPathTemplate(value))
@@ -161,16 +161,16 @@ func formatIdentityPattern(kind, value string) string {
 		}
 		return formatPattern(kind, rest)
 	}
-	if m := serviceAccountPattern.FindStringSubmatch(value); m != nil {
+	if m := serviceAccountPattern().FindStringSubmatch(value); m != nil {
 		return "service account " + strconv.Quote(unescape(m[1])+"/"+unescape(m[2]))
 	}
-	if m := namespacePattern.FindStringSubmatch(value); m != nil {
+	if m := namespacePattern().FindStringSubmatch(value); m != nil {
 		return "namespace " + strconv.Quote(unescape(m[1]))
 	}
-	if m := trustDomainPattern.FindStringSubmatch(value); m != nil {
+	if m := trustDomainPattern().FindStringSubmatch(value); m != nil {
 		return "trust domain " + strconv.Quote(strings.ReplaceAll(strings.ReplaceAll(m[1], "[^/]*", "*"), `\`, ""))
 	}
-	if m := principalSuffixPattern.FindStringSubmatch(value); m != nil {
+	if m := principalSuffixPattern().FindStringSubmatch(value); m != nil {
 		return strconv.Quote("*" + unescape(m[1]))
 	}
 	return formatPattern(kind, value)

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // LogReaderOptions specifies the format of the access logs that a [LogReader]
@@ -293,7 +295,7 @@ func (e *LogEntry) isValidUTF8() bool {
 // proxyLogPattern matches a line of the application log of Istio's agent, Envoy
 // or gowaypoint, in text format. Collectors write the tabs in such lines as \t,
 // and some exports replace them with spaces.
-var proxyLogPattern = regexp.MustCompile(
+var proxyLogPattern = lazyregexp.New(
 	`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
 
 // jsonLogLevelFieldPattern and httpRequestLinePattern distinguish a proxy's own
@@ -305,7 +307,7 @@ var jsonLogLevelFieldPattern, httpRequestLinePattern = regexp.MustCompile(`"leve
 	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 
 func isProxyLogLine(text string) bool {
-	return strings.TrimSpace(text) == "" || proxyLogPattern.MatchString(text) ||
+	return strings.TrimSpace(text) == "" || proxyLogPattern().MatchString(text) ||
 		jsonLogLevelFieldPattern.MatchString(text) && !httpRequestLinePattern.MatchString(text)
 }
 

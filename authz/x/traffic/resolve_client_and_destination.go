@@ -2,13 +2,13 @@ package traffic
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // FillClientIdentityFromPodIP fills in a missing client identity from the Pod
@@ -78,21 +78,21 @@ func (e *LogEntry) Workload(set *manifest.Set) *istio.Workload {
 
 // podSuffix matches what a controller appends to its name: an index, or random
 // letters without vowels that may follow a hash.
-var podSuffix = regexp.MustCompile(`^-(\d+|([a-z0-9]+-)?[bcdfghj-np-tv-xz24-9]{5})$`)
+var podSuffix = lazyregexp.New(`^-(\d+|([a-z0-9]+-)?[bcdfghj-np-tv-xz24-9]{5})$`)
 
 func isPodOf(pod, workload string) bool {
 	suffix, ok := strings.CutPrefix(pod, workload)
-	return ok && podSuffix.MatchString(suffix)
+	return ok && podSuffix().MatchString(suffix)
 }
 
 // scraperName matches the workloads of common Prometheus-compatible scrapers.
-var scraperName = regexp.MustCompile(`/.*(prometheus|vmagent|alloy|grafana-agent|otel|opentelemetry)`)
+var scraperName = lazyregexp.New(`/.*(prometheus|vmagent|alloy|grafana-agent|otel|opentelemetry)`)
 
 // ScrapePort returns the port that e went to if it is a scrape, and otherwise 0.
 // ztunnel's metrics have no port, so a scraper without an identity is assumed to
 // use only the port in the pod's prometheus.io/port annotation.
 func (e *LogEntry) ScrapePort(set *manifest.Set) uint16 {
-	if set == nil || e.ClientIdentity != "" || !e.loggedByDestinationProxy || !scraperName.MatchString(e.sourceWorkload) {
+	if set == nil || e.ClientIdentity != "" || !e.loggedByDestinationProxy || !scraperName().MatchString(e.sourceWorkload) {
 		return 0
 	}
 	w := e.Workload(set)

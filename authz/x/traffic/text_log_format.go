@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A logField identifies the meaning of a value in a log line.
@@ -61,7 +63,7 @@ type TextLogFormat struct {
 // commandOperatorPattern matches an Envoy command operator, or %% for a literal
 // percent sign. An operator's argument may contain parentheses and percent
 // signs.
-var commandOperatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)
+var commandOperatorPattern = lazyregexp.New(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)
 
 // ParseFormat parses an Envoy access log format string.
 func ParseFormat(text string) (*TextLogFormat, error) {
@@ -70,7 +72,7 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 	f := &TextLogFormat{indexOfClientControlledField: -1}
 	var forms []string
 	at, literal := 0, ""
-	for _, m := range commandOperatorPattern.FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range commandOperatorPattern().FindAllStringSubmatchIndex(text, -1) {
 		literal, at = literal+text[at:m[0]], m[1]
 		if m[2] < 0 {
 			literal += "%"

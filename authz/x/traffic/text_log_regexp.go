@@ -3,6 +3,8 @@ package traffic
 import (
 	"regexp"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // nonGreedyAnyTextRegexp matches a value that may contain spaces, such as a
@@ -13,7 +15,7 @@ const nonGreedyAnyTextRegexp = `.*?`
 
 // multiWordLogOperatorRegexp matches the names of operators whose values may
 // contain spaces.
-var multiWordLogOperatorRegexp = regexp.MustCompile(
+var multiWordLogOperatorRegexp = lazyregexp.New(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
 // fieldValueRegexp returns a regular expression that matches one field of an
@@ -35,7 +37,7 @@ func fieldValueRegexp(field logField, name string) string {
 		return `HTTP/[0-9.]+|-`
 	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldResponseCodeDetails:
 	case fieldUserAgent, fieldOther:
-		if multiWordLogOperatorRegexp.MatchString(name) {
+		if multiWordLogOperatorRegexp().MatchString(name) {
 			return nonGreedyAnyTextRegexp
 		}
 	}

@@ -1,15 +1,15 @@
 package traffic
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // logfmtPairPattern matches a field in logfmt or in ztunnel's log, written as
 // name=value or name="value".
-var logfmtPairPattern = regexp.MustCompile(`([A-Za-z][A-Za-z0-9_.-]*)=(?:"((?:[^"\\]|\\.)*)"|(\S*))`)
+var logfmtPairPattern = lazyregexp.New(`([A-Za-z][A-Za-z0-9_.-]*)=(?:"((?:[^"\\]|\\.)*)"|(\S*))`)
 
 // parseZtunnelLine parses a line of ztunnel's access log and returns a function
 // that looks up its fields by name.
@@ -54,7 +54,7 @@ func findZtunnelLogEntryInJSON(v map[string]any, depth int) func(string) string 
 
 func parseLogfmt(text string) map[string]any {
 	values := map[string]any{}
-	for _, m := range logfmtPairPattern.FindAllStringSubmatch(text, -1) {
+	for _, m := range logfmtPairPattern().FindAllStringSubmatch(text, -1) {
 		values[m[1]] = m[2] + m[3]
 	}
 	return values

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // requestFlags holds the flags that describe the request to evaluate. They are
@@ -103,13 +103,13 @@ func invalidPathError(path string) error {
 
 // identityPattern matches a mesh workload identity without its spiffe://
 // prefix.
-var identityPattern = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
+var identityPattern = lazyregexp.New(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 
 // requestWarnings returns warnings about a --source or --host value that is
 // probably a mistake. The request is still evaluated with these values.
 func (r *requestFlags) requestWarnings() []string {
 	var out []string
-	if id := strings.TrimPrefix(r.ClientIdentity, spiffePrefix); id != "" && !identityPattern.MatchString(id) {
+	if id := strings.TrimPrefix(r.ClientIdentity, spiffePrefix); id != "" && !identityPattern().MatchString(id) {
 		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected NAMESPACE/ACCOUNT "+
 			"or an identity such as cluster.local/ns/shop/sa/web", r.ClientIdentity))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/dryrun"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 const (
@@ -88,7 +89,7 @@ func (h *CallHistory) namespacePattern(more ...string) string {
 
 // matcherPattern matches the first label matcher of a selector. The quotes of
 // the value are optional, because shells remove them.
-var matcherPattern = regexp.MustCompile(
+var matcherPattern = lazyregexp.New(
 	`^\s*([A-Za-z_]\w*)\s*(=~|!~|!=|=)\s*(?:("(?:[^"\\]|\\.)*")|'([^']*)'|([^,"'=\s][^,"']*?))\s*(?:,|$)`)
 
 // ParseSelector converts selectors such as cluster=prod or {env=~"a|b"} to one
@@ -101,7 +102,7 @@ func ParseSelector(selectors []string) (string, error) {
 			rest = strings.TrimSuffix(inner, "}")
 		}
 		for first := true; first || rest != ""; first = false {
-			m := matcherPattern.FindStringSubmatch(rest)
+			m := matcherPattern().FindStringSubmatch(rest)
 			if m == nil {
 				return "", fmt.Errorf("%q must have the form NAME=VALUE, such as cluster=production", text)
 			}

@@ -3,11 +3,11 @@ package preflight
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
@@ -215,12 +215,12 @@ func (d *ConfigDump) chainNames() config.ResourceSet {
 
 // serviceNamePattern matches istiod's names for a service's clusters and filter
 // chains, DIRECTION|PORT|SUBSET|HOST, and captures the host.
-var serviceNamePattern = regexp.MustCompile(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
+var serviceNamePattern = lazyregexp.New(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
 
 // serviceHost returns the host of the service that the named cluster or filter
 // chain belongs to. It returns "" if all services share the cluster or chain.
 func serviceHost(name string) string {
-	if m := serviceNamePattern.FindStringSubmatch(name); m != nil {
+	if m := serviceNamePattern().FindStringSubmatch(name); m != nil {
 		return m[1]
 	}
 	return ""

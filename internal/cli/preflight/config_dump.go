@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // MaxDumpBytes is the size limit for a config_dump. A dump with ten thousand
@@ -218,7 +218,7 @@ func resourceName(m proto.Message) string {
 
 // jsonAtTypePrefixRegexp matches the "@type" key that precedes a resource's
 // fields in a config_dump.
-var jsonAtTypePrefixRegexp = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
+var jsonAtTypePrefixRegexp = lazyregexp.New(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
 // decodeMessage decodes JSON from a config_dump into the given protobuf
 // message. An extension of an unknown type is decoded without its fields, and
@@ -229,7 +229,7 @@ func (d *ConfigDump) decodeMessage(raw json.RawMessage, into proto.Message) erro
 	if len(raw) == 0 {
 		return nil
 	}
-	raw = jsonAtTypePrefixRegexp.ReplaceAll(raw, []byte("{"))
+	raw = jsonAtTypePrefixRegexp().ReplaceAll(raw, []byte("{"))
 	if protojson.Unmarshal(raw, into) == nil {
 		return nil
 	}
@@ -334,11 +334,11 @@ func (d *ConfigDump) decodePart(id xdsResourceOrFilterChainID) object {
 // sourceObjectPattern matches istiod's references to the Kubernetes objects
 // that it translated: API paths in metadata, and policy names in RBAC rule
 // names.
-var sourceObjectPattern = regexp.MustCompile(
+var sourceObjectPattern = lazyregexp.New(
 	`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
 
 func findSourceKubeObjects(raw []byte) (out []string) {
-	for _, m := range sourceObjectPattern.FindAllSubmatch(raw, -1) {
+	for _, m := range sourceObjectPattern().FindAllSubmatch(raw, -1) {
 		o := fmt.Sprintf("AuthorizationPolicy %s/%s", m[4], m[5])
 		if len(m[2]) > 0 {
 			o = sourceObjectName(string(m[2]), string(m[1]), string(m[3]))

@@ -5,13 +5,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // DedicatedWaypointOptions configures [Apply] and [PlanCanaryTrafficShift].
@@ -42,7 +42,7 @@ type DedicatedWaypointOptions struct {
 // value. istiod derives both from the Gateway's name.
 const maxGatewayNameLength = 63
 
-var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
+var serviceNamePattern = lazyregexp.New(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 
 // WaypointName returns the default Gateway name for a service account, which is
 // the account's name followed by "-waypoint". If that is not a valid Service
@@ -50,13 +50,13 @@ var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 // unique.
 func WaypointName(account string) string {
 	name := account + "-waypoint"
-	if len(name) <= maxGatewayNameLength && serviceNamePattern.MatchString(name) {
+	if len(name) <= maxGatewayNameLength && serviceNamePattern().MatchString(name) {
 		return name
 	}
 	end := fmt.Sprintf("-%x-waypoint", sha256.Sum256([]byte(account)))
 	end = end[:9] + "-waypoint"
 	name = "sa-" + strings.ReplaceAll(account, ".", "-")
-	if serviceNamePattern.MatchString(name[3:]) {
+	if serviceNamePattern().MatchString(name[3:]) {
 		name = name[3:]
 	}
 	return strings.TrimRight(name[:min(len(name), maxGatewayNameLength-len(end))], "-") + end
@@ -71,7 +71,7 @@ func (o *DedicatedWaypointOptions) GatewayName() string {
 // the name, and returns a reference to the waypoint.
 func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
 	o.WaypointName = o.GatewayName()
-	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern.MatchString(o.WaypointName) ||
+	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern().MatchString(o.WaypointName) ||
 		o.WaypointName == "none" {
 		return waypointRef{},
 			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+

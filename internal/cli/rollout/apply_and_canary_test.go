@@ -310,7 +310,7 @@ func TestWaypointName(t *testing.T) {
 		"cart", long, long + "b", "team.cart", "team-cart", "7up", strings.Repeat("a.", 100),
 	} {
 		name := WaypointName(account)
-		if len(name) > 63 || !serviceNamePattern.MatchString(name) || seen[name] ||
+		if len(name) > 63 || !serviceNamePattern().MatchString(name) || seen[name] ||
 			!strings.HasSuffix(name, "-waypoint") {
 			t.Errorf("WaypointName(%q) = %s, want a unique, valid Service name that ends in -waypoint", account, name)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // These are the resource kinds that the commands read.
@@ -137,7 +137,7 @@ func forEach(n int, do func(i int)) {
 
 // unknownKind matches kubectl's error for a kind that the cluster does not
 // have. Older Istio releases lack some kinds.
-var unknownKind = regexp.MustCompile(`the server doesn't have a resource type "([^"]+)"`)
+var unknownKind = lazyregexp.New(`the server doesn't have a resource type "([^"]+)"`)
 
 // readKinds lists the objects of the given kinds, and returns the errors by
 // kind. A kind that the cluster does not have is not an error.
@@ -150,7 +150,7 @@ func readKinds(ctx context.Context, k kubectl.Command, kinds []string, args ...s
 	if err == nil {
 		return all.Items, unread
 	}
-	if m := unknownKind.FindStringSubmatch(err.Error()); m != nil {
+	if m := unknownKind().FindStringSubmatch(err.Error()); m != nil {
 		rest := slices.DeleteFunc(slices.Clone(kinds), func(kind string) bool { return strings.HasPrefix(kind, m[1]) })
 		if len(rest) > 0 && len(rest) < len(kinds) {
 			return readKinds(ctx, k, rest, args...)
@@ -160,7 +160,7 @@ func readKinds(ctx context.Context, k kubectl.Command, kinds []string, args ...s
 	forEach(len(kinds), func(i int) { errs[i] = k.Get(ctx, &found[i], append([]string{kinds[i]}, args...)...) })
 	for i, err := range errs {
 		objects = append(objects, found[i].Items...)
-		if err != nil && !unknownKind.MatchString(err.Error()) {
+		if err != nil && !unknownKind().MatchString(err.Error()) {
 			unread[kinds[i]] = err
 		}
 	}

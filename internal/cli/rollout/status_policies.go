@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // loadedPolicies lists the AuthorizationPolicies in a replica's configuration,
@@ -335,7 +335,7 @@ func (c *policyChecker) hasHTTPPort(o *kubeObject) bool {
 }
 
 // addressRule matches the fields of a policy that test the client's address.
-var addressRule = regexp.MustCompile(`(?i)"(not)?(remote)?ipBlocks"|"(source|remote|destination)\.ip"`)
+var addressRule = lazyregexp.New(`(?i)"(not)?(remote)?ipBlocks"|"(source|remote|destination)\.ip"`)
 
 // checkPodsAdmit checks that ztunnel lets the waypoint connect to the pods of
 // its destinations. A single closed port may be intended, and the model does not
@@ -366,7 +366,7 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 		}
 		result, verb := Failed, "deny"
 		if slices.ContainsFunc(policies, func(p kubeObject) bool {
-			return len(p.targetRefs()) == 0 && addressRule.Match(p.raw)
+			return len(p.targetRefs()) == 0 && addressRule().Match(p.raw)
 		}) {
 			result, verb = Warning, "may deny"
 		} else if len(closed) < len(ports) {

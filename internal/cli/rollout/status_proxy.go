@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
@@ -87,7 +87,7 @@ func (p *proxyStatus) read(ctx context.Context, get func(path string) ([]byte, e
 	return err
 }
 
-var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
+var requestCounterPattern = lazyregexp.New(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
 
 // readAdminEndpoints fills in p from the replica's admin endpoints. It calls
 // the function get to request each endpoint.
@@ -150,7 +150,7 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 // handled.
 func countRequests(get func(path string) ([]byte, error)) (count float64, err error) {
 	metrics, err := get("stats/prometheus?filter=" + url.QueryEscape("istio_(requests|tcp_connections_opened)_total"))
-	for _, m := range requestCounterPattern.FindAllSubmatch(metrics, -1) {
+	for _, m := range requestCounterPattern().FindAllSubmatch(metrics, -1) {
 		if v, err := strconv.ParseFloat(string(m[1]), 64); err == nil {
 			count += v
 		}

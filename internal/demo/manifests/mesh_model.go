@@ -3,7 +3,6 @@ package manifests
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	securityv1 "istio.io/api/security/v1beta1"
@@ -11,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // TrustDomain is the trust domain of the demo's mesh, which is Istio's default.
@@ -64,10 +64,10 @@ func (a ServiceAccount) Principal() string {
 	return "spiffe://" + TrustDomain + "/ns/" + a.Namespace + "/sa/" + a.Name
 }
 
-var accountPattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
+var accountPattern = lazyregexp.New(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
 
 // IsValid reports whether Kubernetes accepts the account's namespace and name.
-func (a ServiceAccount) IsValid() bool { return accountPattern.MatchString(a.String()) }
+func (a ServiceAccount) IsValid() bool { return accountPattern().MatchString(a.String()) }
 
 func (a ServiceAccount) String() string { return a.Namespace + "/" + a.Name }
 

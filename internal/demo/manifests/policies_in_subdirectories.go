@@ -4,29 +4,29 @@ import (
 	"bytes"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // securityPolicyKeywordsRegexp matches text that may belong to an object that
 // decides whether requests are allowed. It is used for files that cannot be
 // parsed.
-var securityPolicyKeywordsRegexp = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
+var securityPolicyKeywordsRegexp = lazyregexp.New(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
 	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + requestBlockingFieldsPattern)
 
 // requestBlockingFieldsPattern is a regular expression for the route fields
 // that can keep a request from reaching its backends, such as directResponse.
 const requestBlockingFieldsPattern = `\b(directResponse|abort|externalAuth|extensionRef)\b`
 
-var requestBlockingFieldsRegexp = regexp.MustCompile(requestBlockingFieldsPattern)
+var requestBlockingFieldsRegexp = lazyregexp.New(requestBlockingFieldsPattern)
 
 // looksLikePolicyOrExtensionKind reports whether r is a policy or an extension,
 // including one with a misspelled kind or API group.
 func looksLikePolicyOrExtensionKind(r *manifest.UndecodedResource) bool {
-	return r.Kind != "PeerAuthentication" && securityPolicyKeywordsRegexp.MatchString(r.APIVersion+" "+r.Kind)
+	return r.Kind != "PeerAuthentication" && securityPolicyKeywordsRegexp().MatchString(r.APIVersion+" "+r.Kind)
 }
 
 // resourceCanDenyRequests reports whether the Kubernetes resource r can deny
@@ -34,30 +34,30 @@ func looksLikePolicyOrExtensionKind(r *manifest.UndecodedResource) bool {
 func resourceCanDenyRequests(r *manifest.UndecodedResource) bool {
 	switch r.Kind {
 	case "VirtualService", "HTTPRoute", "GRPCRoute":
-		return requestBlockingFieldsRegexp.Match(r.JSON())
+		return requestBlockingFieldsRegexp().Match(r.JSON())
 	case "IstioOperator", "ConfigMap":
 		return bytes.Contains(r.JSON(), []byte("pathNormalization"))
 	}
 	return looksLikePolicyOrExtensionKind(r)
 }
 
-var helmOrKustomizeFilePattern = regexp.MustCompile(
+var helmOrKustomizeFilePattern = lazyregexp.New(
 	`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
 
 // isHelmOrKustomizeFile reports whether f configures Helm or Kustomize and is
 // not a manifest. resources and err are the result of parsing it.
 func isHelmOrKustomizeFile(f *File, resources []*manifest.UndecodedResource, err error) bool {
-	if !helmOrKustomizeFilePattern.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
+	if !helmOrKustomizeFilePattern().MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
 		func(r *manifest.UndecodedResource) bool {
 			return r.Kind != "" && r.Group() != "kustomize.config.k8s.io"
 		}) {
 		return false
 	}
 	// A broken policy is an error regardless of the name of its file.
-	return err == nil || !policyKindLinePattern.Match(f.Data)
+	return err == nil || !policyKindLinePattern().Match(f.Data)
 }
 
-var policyKindLinePattern = regexp.MustCompile(
+var policyKindLinePattern = lazyregexp.New(
 	`(?m)^kind: *"?(AuthorizationPolicy|RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter)`)
 
 func objectKey(r *manifest.UndecodedResource) string { return r.Group() + " " + r.String() }
@@ -105,7 +105,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	needed := map[string]bool{"": true}
 	for _, f := range files {
 		resources, err := f.resources()
-		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && securityPolicyKeywordsRegexp.Match(f.Data) ||
+		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && securityPolicyKeywordsRegexp().Match(f.Data) ||
 			slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool {
 				return resourceCanDenyRequests(r) && !inTop[objectKey(r)]
 			}) {

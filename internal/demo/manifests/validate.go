@@ -17,6 +17,7 @@ import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // A validator finds the mistakes for which a cluster rejects an object. It
@@ -81,7 +82,7 @@ func (v *validator) walk(path string, m protoreflect.Message) {
 	}
 }
 
-var dnsLabel = regexp.MustCompile(`^[a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
+var dnsLabel = lazyregexp.New(`^[a-zA-Z0-9]([-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
 
 // message validates the fields of m that are not messages.
 func (v *validator) message(path string, m any) {
@@ -101,7 +102,7 @@ func (v *validator) message(path string, m any) {
 		host := m.GetDestination().GetHost()
 		v.check(host != "" && host != "*", path+".destination.host", "must name a host")
 	case *networkingv1.Destination:
-		v.check(m.GetSubset() == "" || dnsLabel.MatchString(m.GetSubset()), path+".subset", "must be a DNS label")
+		v.check(m.GetSubset() == "" || dnsLabel().MatchString(m.GetSubset()), path+".subset", "must be a DNS label")
 	case *networkingv1.PortSelector:
 		v.check(m.GetNumber() > 0 && m.GetNumber() < 1<<16, path+".number", "must be between 1 and 65535")
 	case *networkingv1.Percent:
@@ -252,7 +253,7 @@ func (v *validator) fault(path string, m any) {
 func (v *validator) trafficPolicy(path string, m any) {
 	switch m := m.(type) {
 	case *networkingv1.Subset:
-		v.check(dnsLabel.MatchString(m.GetName()), path+".name", "must be a DNS label")
+		v.check(dnsLabel().MatchString(m.GetName()), path+".name", "must be a DNS label")
 	case *networkingv1.TrafficPolicy:
 		v.check(len(setFields(m)) > 0, path, "must not be empty")
 	case *networkingv1.TrafficPolicy_PortTrafficPolicy:
