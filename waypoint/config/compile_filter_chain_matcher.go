@@ -29,7 +29,7 @@ import (
 // until one yields a match. A shorter prefix that is marked exclusive is not
 // used as a fallback.
 type matcherCompiler struct {
-	*configCompilation
+	comp                *configCompilation
 	listener            *compiledListener               // owner of the matcher
 	chainsByName        map[string]*compiledFilterChain // the first chain with each name
 	hasUniqueChainNames bool

@@ -70,7 +70,7 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 		return out
 	}
 	c := &listenerCompiler{
-		protoAnyDecoder: newAnyDecoder(), configCompilation: g, listener: l, result: out, previousListener: old,
+		decoder: newAnyDecoder(), comp: g, listener: l, result: out, previousListener: old,
 	}
 	if old == nil {
 		c.previousListener = &compiledListener{}
@@ -80,7 +80,7 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 	}
 	c.compileChains(chains)
 	c.compileDefaultChain()
-	logs, notes, err := c.opt.compileAccessLogs(l.GetAccessLog())
+	logs, notes, err := c.comp.opt.compileAccessLogs(l.GetAccessLog())
 	if out.configWarnings = notes; err != nil {
 		out.configWarnings = append(out.configWarnings, "access_log: "+err.Error())
 	}
@@ -94,8 +94,8 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 
 // A listenerCompiler holds the state for compiling one listener.
 type listenerCompiler struct {
-	*protoAnyDecoder
-	*configCompilation
+	decoder                  *protoAnyDecoder
+	comp                     *configCompilation
 	listener                 *listenerv3.Listener // without filter_chains
 	result, previousListener *compiledListener
 }
@@ -105,11 +105,11 @@ type listenerCompiler struct {
 // a CONNECT tunnel. It returns false if the listener is of another kind.
 func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterChain) bool {
 	fc, err := decodeChain(chain.messageBytes())
-	if err != nil || !isTunnelForwarder(c.listener, fc, c.protoAnyDecoder) {
+	if err != nil || !isTunnelForwarder(c.listener, fc, c.decoder) {
 		return false
 	}
-	p := c.compileTunnelingListener(c.listener, fc, c.opt.LocalPeerBaggageHeader)
-	c.result.fieldSupportStats = []*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, c.listener, fc)}
+	p := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
+	c.result.fieldSupportStats = []*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
 	if err := errors.Join(chain.validationErr,
 		checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...)); err != nil &&
 		p.err == nil {
@@ -132,13 +132,13 @@ func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
 		ch := last
 		// The second of two identical chains is compiled again.
 		if last == nil || !equalBytes(last.serializedChain, raw) || last.listener == c.result ||
-			!c.dependenciesUnchanged(&last.dependencies) {
-			ch = c.compileSerializedChain(&fields[i])
+			!c.comp.dependenciesUnchanged(&last.dependencies) {
+			ch = c.comp.compileSerializedChain(&fields[i])
 			// An unnamed chain is recognized only if it is the only one.
 			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			c.applyRouteFallbackAndWarming(ch, last)
+			c.comp.applyRouteFallbackAndWarming(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
 		ch.serializedChain = raw
@@ -154,14 +154,14 @@ func (c *listenerCompiler) compileDefaultChain() {
 		return
 	}
 	c.listener.DefaultFilterChain = nil // its fields are counted with the chain
-	ch := c.compileChain(fc)
+	ch := c.comp.compileChain(fc)
 	ch.isDefault = true
 	var err error
 	if ch.serializedChain, err = proto.Marshal(fc); err != nil {
 		// A later invalid version then has no routes to fall back to.
 		ch.serializedChain = nil
 	}
-	c.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
+	c.comp.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
 
@@ -227,7 +227,7 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 				"supports only a single catch-all chain", len(chains)))
 	}
 	c.result.socketListener, c.result.fieldSupportStats = out,
-		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)}
+		[]*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, l)}
 	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
 }
 
@@ -259,13 +259,13 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	var errs []error
 	for _, f := range l.GetListenerFilters() {
-		if err := c.compileListenerFilter(out, f); err != nil {
+		if err := c.decoder.compileListenerFilter(out, f); err != nil {
 			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
 		}
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		configCompilation: c.configCompilation, listener: c.result, decoder: c.protoAnyDecoder, listenerBeingBuilt: out,
+		comp: c.comp, listener: c.result, decoder: c.decoder, listenerBeingBuilt: out,
 		chainsByName: make(map[string]*compiledFilterChain, len(chains)),
 		ipRangesFromPreviousPush: previouslyCompiledItems[compiledIPRange]{
 			elements: c.previousListener.ipRangesOfChainMatcher,
@@ -309,7 +309,7 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	c.result.internalListener, c.result.ipRangesOfChainMatcher = out, m.ipRanges
 	c.result.fieldSupportStats = slices.Concat(m.ipMatcherFieldStats,
-		[]*xdsFieldSupportStats{c.fieldCounter.countFields(c.protoAnyDecoder, l)})
+		[]*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, l)})
 	c.result.configWarnings = append(c.result.configWarnings, m.chainSelectionErrors...)
 	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
 }

@@ -88,7 +88,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 			if n > 0 {
 				ips.RangeMatchers = append(ips.GetRangeMatchers(), &matcherv3.IPMatcher_IPRangeMatcher{})
 			}
-			m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, m.fieldCounter.countFields(newAnyDecoder(), ips))
+			m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, m.comp.fieldCounter.countFields(newAnyDecoder(), ips))
 		}
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
 		chainRefs: x.chainRefs, filterChainMatchErrors: x.chainSelectionErrors,
-		xdsFieldStats: m.fieldCounter.countFields(x.decoder, one),
+		xdsFieldStats: m.comp.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)

@@ -17,9 +17,9 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 	for limit, want := range map[int]string{0: "", 1: "h", 4: "hell", 5: "hello", 6: "hello"} {
 		e := newExchangeWithBody("hello")
 		got, all, err := e.ReadBody(limit)
-		if string(got) != want || all != (limit >= 5) || err != nil || e.rec.BytesReceived != uint64(len(want)) {
+		if string(got) != want || all != (limit >= 5) || err != nil || e.fwd.rec.BytesReceived != uint64(len(want)) {
 			t.Errorf("ReadBody(%d) = %q, %t, %v with %d bytes received, want %q",
-				limit, got, all, err, e.rec.BytesReceived, want)
+				limit, got, all, err, e.fwd.rec.BytesReceived, want)
 		}
 	}
 	e := newExchangeWithBody("hello")
@@ -37,7 +37,7 @@ func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
 	e := newExchangeWithBody(strings.Repeat("x", 300_000))
 	check := func(step string, want int64) {
 		t.Helper()
-		if got := e.env.MemoryBudget.HeldBytes(); got != want {
+		if got := e.fwd.env.MemoryBudget.HeldBytes(); got != want {
 			t.Errorf("after %s, %d bytes are reserved, want %d", step, got, want)
 		}
 	}
@@ -49,10 +49,10 @@ func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
 	}
 	e.SetBody(make([]byte, 50_000))
 	check("SetBody", 50_000)
-	e.body.discard()
+	e.fwd.body.discard()
 	check("discard", 0)
-	if len(e.env.usage.bytes) != 0 {
-		t.Errorf("the usage by client is %v, want it empty", e.env.usage.bytes)
+	if len(e.fwd.env.usage.bytes) != 0 {
+		t.Errorf("the usage by client is %v, want it empty", e.fwd.env.usage.bytes)
 	}
 }
 
@@ -103,14 +103,14 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 		t.Errorf("Buffered() = %d, %t, want 2, false", n, all)
 	}
 	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
-		!e.body.detached.hasSourceReachedEOF() {
+		!e.fwd.body.detached.hasSourceReachedEOF() {
 		t.Errorf(`ReadAll() = %q, %v, want "hello signed" and the source at EOF`, got, err)
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("final Buffered() = %d, %t, want 0, true", n, all)
 	}
-	if n := e.body.detached.closeAllReaders(); n != 3 || e.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("the filter read %d bytes with %d held, want 3 and 0", n, e.env.MemoryBudget.HeldBytes())
+	if n := e.fwd.body.detached.closeAllReaders(); n != 3 || e.fwd.env.MemoryBudget.HeldBytes() != 0 {
+		t.Errorf("the filter read %d bytes with %d held, want 3 and 0", n, e.fwd.env.MemoryBudget.HeldBytes())
 	}
 	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errBodyReadAfterEnd) {
 		t.Errorf("Read() after the end = %d, %v, want 0, errBodyReadAfterEnd", n, err)

@@ -14,7 +14,7 @@ import (
 // that one of them finds. The address is invalid if none does. rejectStatus is
 // not 0 if an extension rejects the request.
 func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
-	fields := &e.req.Fields
+	fields := &e.fwd.req.Fields
 	for i := range e.httpConnManager.AddressDetectors {
 		d := &e.httpConnManager.AddressDetectors[i]
 		client, ok := runAddressDetector(d, fields, e.x.Conn.RemoteAddr.Addr().Unmap())
@@ -70,9 +70,9 @@ func (e *exchange) appendPeerToXFF() {
 	if !peer.IsValid() {
 		return
 	}
-	list, _ := e.req.Fields.GetCommaJoinedValues("x-forwarded-for")
+	list, _ := e.fwd.req.Fields.GetCommaJoinedValues("x-forwarded-for")
 	if list != "" {
 		list += ","
 	}
-	e.req.Fields.Set(header.XForwardedFor, list+peer.String())
+	e.fwd.req.Fields.Set(header.XForwardedFor, list+peer.String())
 }

@@ -48,9 +48,9 @@ func TestResolveClientAddress(t *testing.T) {
 			e := newExchangeWithXFF(&compiled.HTTPManager{
 				UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip,
 			}, c.forwarded)
-			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
+			e.fwd.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
 			e.resolveClientAddress()
-			if got := e.rec.DownstreamRemote.String(); got != c.client {
+			if got := e.fwd.rec.DownstreamRemote.String(); got != c.client {
 				t.Errorf("%+v: client address = %s, want %v", c, got, c.client)
 			}
 			list, external := strings.ReplaceAll(c.forwarded, "|", ","), "8.8.8.8"
@@ -60,10 +60,10 @@ func TestResolveClientAddress(t *testing.T) {
 					list += ",7.7.7.7"
 				}
 			}
-			if got, _ := e.req.Fields.GetCommaJoinedValues("x-forwarded-for"); got != list {
+			if got, _ := e.fwd.req.Fields.GetCommaJoinedValues("x-forwarded-for"); got != list {
 				t.Errorf("%+v, skip %v: x-forwarded-for %q, want %q", c, skip, got, list)
 			}
-			if got := e.req.Fields.Value(header.XEnvoyExternalAddress); got != external {
+			if got := e.fwd.req.Fields.Value(header.XEnvoyExternalAddress); got != external {
 				t.Errorf("%+v: x-envoy-external-address %q, want %q", c, got, external)
 			}
 		}
@@ -80,15 +80,15 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234",
 	} {
 		e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
-		e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
-		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
+		e.fwd.env.IdentitiesTrustedForXFF, e.fwd.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
+		e.fwd.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.resolveClientAddress()
 		trusted := principal == gateway
-		if got := e.rec.DownstreamRemote.String(); got != client || e.x.UntrustedClientAddr.IsValid() == trusted {
+		if got := e.fwd.rec.DownstreamRemote.String(); got != client || e.x.UntrustedClientAddr.IsValid() == trusted {
 			t.Errorf("%q: client address = %s with untrusted %v, want %v and trusted = %v",
 				principal, got, e.x.UntrustedClientAddr, client, trusted)
 		}
-		if e.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
+		if e.fwd.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
 			t.Errorf("%q: x-envoy-external-address present = %v, want %v", principal, !trusted, trusted)
 		}
 		if e.x.Reset(); e.x.UntrustedClientAddr.IsValid() {
@@ -103,19 +103,19 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 // address for the traffic in the tunnel.
 func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
-	e.req.Method = "CONNECT"
-	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
-		t.Errorf("client address = %v, want the connection's", e.rec.DownstreamRemote)
+	e.fwd.req.Method = "CONNECT"
+	if e.resolveClientAddress(); e.fwd.rec.DownstreamRemote != e.x.Conn.RemoteAddr {
+		t.Errorf("client address = %v, want the connection's", e.fwd.rec.DownstreamRemote)
 	}
 }
 
 func newExchangeWithXFF(h *compiled.HTTPManager, forwarded string) *exchange {
 	e := &exchange{requestState: requestState{httpConnManager: h}}
-	e.env = &HTTPProxy{}
+	e.fwd.env = &HTTPProxy{}
 	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort("7.7.7.7:1234")}
-	e.rec.DownstreamRemote = e.x.Conn.RemoteAddr
+	e.fwd.rec.DownstreamRemote = e.x.Conn.RemoteAddr
 	for line := range strings.SplitSeq(forwarded, "|") {
-		e.req.Fields.Append("x-forwarded-for", line)
+		e.fwd.req.Fields.Append("x-forwarded-for", line)
 	}
 	return e
 }
@@ -138,14 +138,14 @@ func TestGatewayHeadersAreTrustedLikeXFF(t *testing.T) {
 	} {
 		for _, name := range []string{"x-envoy-original-path", "x-envoy-original-host", "x-envoy-attempt-count"} {
 			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.atEdge}, "1.1.1.1")
-			e.env.IdentitiesTrustedForXFF, e.rec.PeerPrincipal = c.trusted, c.principal
-			e.req.Fields.Append(name, "/claimed")
+			e.fwd.env.IdentitiesTrustedForXFF, e.fwd.rec.PeerPrincipal = c.trusted, c.principal
+			e.fwd.req.Fields.Append(name, "/claimed")
 			e.sanitizeHeaders()
-			if _, got := e.req.Get(name); got != c.want {
+			if _, got := e.fwd.req.Get(name); got != c.want {
 				t.Errorf("%+v: %s forwarded = %t, want %t", c, name, got, c.want)
 			}
-			e.rec.Path, e.rec.RequestHeaders = "/real", &e.req
-			if got := e.rec.OriginalPath(); got != "/real" {
+			e.fwd.rec.Path, e.fwd.rec.RequestHeaders = "/real", &e.fwd.req
+			if got := e.fwd.rec.OriginalPath(); got != "/real" {
 				t.Errorf("%+v: with %s, the reported path is %s, want /real", c, name, got)
 			}
 		}

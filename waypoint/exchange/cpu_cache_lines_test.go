@@ -19,7 +19,7 @@ const cacheLineSize = 64
 type cacheLineCountingAccessLogger struct{ usedCacheLines []int }
 
 func (l *cacheLineCountingAccessLogger) Log(r *telemetry.Record) {
-	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
+	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.fwd.rec))))
 	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
 	for i := 0; i < len(all); i += cacheLineSize {
 		if slices.ContainsFunc(all[i:min(len(all), i+cacheLineSize)], func(b byte) bool { return b != 0 }) {

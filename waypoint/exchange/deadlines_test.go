@@ -34,7 +34,7 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 		d.attachUpstream(up)
 		d.startTimer(time.Second, endReasonPerTryTimeout)
 		d.unregisterUpstreamStream()
-		if !d.SleepUnlessAborted(2 * time.Second) {
+		if !d.sleep(2 * time.Second) {
 			t.Error("the timer interrupted the backoff before the retry")
 		}
 		if _, expired := d.attachUpstream(&resetCountingStream{}); expired != nil || up.resetCount.Load() != 0 {
@@ -126,7 +126,7 @@ func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 				// resets the stream.
 				resume := make(chan struct{})
 				defer close(resume)
-				d.OnAbort(func() { <-resume })
+				d.onAbort(func() { <-resume })
 				c.abort(d)
 				advanceClock(time.Second)
 				d.unregisterUpstreamStream()

@@ -17,12 +17,12 @@ import (
 func TestReleaseClearsRequestData(t *testing.T) {
 	env := &HTTPProxy{}
 	e := env.exchangePool.get()
-	e.env, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
+	e.fwd.env, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotSharedWithUpstream)
-	e.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
-	e.resp.CopyFrom(&e.req)
-	e.lastCheckedFilterChain = e.chain
+	e.fwd.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
+	e.fwd.resp.CopyFrom(&e.fwd.req)
+	e.recheck.lastCheckedFilterChain = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
 		t.Errorf("claims after the release = %v, want none", v)
@@ -30,10 +30,10 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	if v, ok := e.x.State.Get(filter.PeerPrincipalKey); ok {
 		t.Errorf("principal after the release = %v, want none", v)
 	}
-	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
+	if n := e.fwd.req.Fields.Len() + e.fwd.resp.Fields.Len(); n > 0 {
 		t.Errorf("%d header fields remain after the release, want 0", n)
 	}
-	if e.lastCheckedFilterChain != nil || e.chainResolver != nil || e.x.Conn != nil {
+	if e.recheck.lastCheckedFilterChain != nil || e.recheck.chainResolver != nil || e.x.Conn != nil {
 		t.Error("the pooled exchange references a config or a connection, want neither")
 	}
 }
@@ -56,7 +56,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 		generation := d.generation
 		d.release()
 		ended := false
-		d.OnAbort(func() { ended = true })
+		d.onAbort(func() { ended = true })
 		d.abortOnTimeout(timerOwner{generation: generation}, endReasonMaxStreamDuration)
 		if expired := d.whichTimeoutExpired(); ended || expired != nil {
 			t.Errorf("the previous request's %s fired: ended = %v, timeout = %v, want no effect", name, ended, expired)

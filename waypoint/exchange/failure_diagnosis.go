@@ -51,7 +51,7 @@ func (e *exchange) recordFailureIfErrorReply(r *filter.Reply) {
 // diagnoseFailure determines why the request failed, and adds the result to its
 // telemetry record and to the failure log. A denial by policy is not a failure.
 func (e *exchange) diagnoseFailure() {
-	t, r := &e.getOrAllocRarelyUsedState().requestFailureInfo, &e.rec
+	t, r := &e.getOrAllocRarelyUsedState().requestFailureInfo, &e.fwd.rec
 	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {
 		return
 	}
@@ -73,18 +73,18 @@ func (e *exchange) diagnoseFailure() {
 	}
 	c := diagnosis.FailedRequestInfo{
 		Cause: t.cause, TelemetryRecord: r, LocalReplyStatus: t.status, DetailMessage: t.reason, Err: t.err,
-		Request: &e.req,
-		Routes:  e.httpConnManager.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		Request: &e.fwd.req,
+		Routes:  e.httpConnManager.Routes, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: t.host,
 		AwaitingRequestBody: e.isAwaitingRequestBody(), ReusedConnection: t.reusedConnection,
 		IsRedirectLoop:    t.isRedirectLoop,
 		FirstAttemptStart: t.firstAttemptStart,
 	}
 	if t.cause == failures.NoService {
-		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
-		c.Listener = e.cluster.Config().InternalListener
+		c.TunnelDst, _ = netip.ParseAddrPort(e.fwd.req.Authority)
+		c.Listener = e.fwd.cluster.Config().InternalListener
 	}
 	c.ExpiredTimeout, c.LimitSettingName = e.findExceededTimeoutOrLimit()
-	e.env.FailureLog.Diagnose(&c)
+	e.fwd.env.FailureLog.Diagnose(&c)
 }
 
 // recordRetriedAttempt diagnoses the failed attempt f, which is about to be
@@ -92,42 +92,42 @@ func (e *exchange) diagnoseFailure() {
 func (e *exchange) recordRetriedAttempt(f *upstreamAttemptFailure) {
 	// A retry without a slot replaces a stale connection, which is routine. A
 	// filter that failed open matters more than a retry.
-	if !e.retry.holdsRetrySlot || e.rec.Tolerated != nil && e.rec.Tolerated.FailedOpen {
+	if !e.fwd.retry.holdsRetrySlot || e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen {
 		return
 	}
-	r := e.rec
+	r := e.fwd.rec
 	c := diagnosis.FailedRequestInfo{
-		Cause: f.cause, TelemetryRecord: &r, Err: f.err, Route: e.route, Cluster: e.cluster, Host: f.host,
+		Cause: f.cause, TelemetryRecord: &r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
 	}
 	switch f.requestEndReason {
 	case endReasonRetriableResponse:
-		c.Cause, r.ResponseCode = failures.EndpointError, e.resp.Status
-		if code, err := strconv.ParseUint(e.resp.Fields.Value(header.GRPCStatus), 10, 30); err == nil {
+		c.Cause, r.ResponseCode = failures.EndpointError, e.fwd.resp.Status
+		if code, err := strconv.ParseUint(e.fwd.resp.Fields.Value(header.GRPCStatus), 10, 30); err == nil {
 			r.GRPCStatus = telemetry.GRPC(uint32(code))
 		}
 	case endReasonPerTryTimeout:
-		c.ExpiredTimeout, c.LimitSettingName = e.perTryTimeout, f.explanationForLog
+		c.ExpiredTimeout, c.LimitSettingName = e.fwd.deadlines.perTryTimeout, f.explanationForLog
 	}
-	e.rec.Tolerated = c.DiagnoseFailure()
+	e.fwd.rec.Tolerated = c.DiagnoseFailure()
 }
 
 // isAwaitingRequestBody reports whether the request ended while the proxy was
 // waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingRequestBody() bool {
-	if e.requestHasNoBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
-		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
+	if e.requestHasNoBody || e.fwd.deadlines.requestDuration() > 0 || e.fwd.req.Upgrade != "" ||
+		e.fwd.req.Fields.Has(header.Expect) && e.fwd.rec.BytesReceived == 0 {
 		return false
 	}
-	if e.body.relay != nil {
-		return !e.body.relay.hasWriteFailed()
+	if e.fwd.body.relay != nil {
+		return !e.fwd.body.relay.hasWriteFailed()
 	}
-	return e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0
+	return e.fwd.rec.UpstreamHost == "" && e.fwd.rec.BytesReceived > 0
 }
 
 // checkRedirectLoop records a failure if the redirect with the given status
 // leads to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
-	if e.httpConnManager.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
+	if e.httpConnManager.Routes.RedirectsForever(&route.Request{Head: &e.fwd.req, Metadata: e.x.Metadata.Get,
 		HasClientCert: e.x.Conn.TLS}) {
 		t := e.getOrAllocRarelyUsedState()
 		t.cause, t.status, t.isRedirectLoop = failures.ConfiguredAnswer, status, true
@@ -140,8 +140,8 @@ func (e *exchange) checkRedirectLoop(status int) {
 // and the name is that of the limit.
 func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting string) {
 	var forward route.Forward
-	if e.route != nil && e.route.Forward != nil {
-		forward = *e.route.Forward
+	if e.fwd.route != nil && e.fwd.route.Forward != nil {
+		forward = *e.fwd.route.Forward
 	}
 	k := e.optionalState.timeoutEndReason
 	if k != nil {
@@ -149,13 +149,13 @@ func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting st
 	}
 	switch k {
 	case endReasonRouteTimeout:
-		if limit = e.routeLimit; forward.Timeout != limit {
+		if limit = e.fwd.deadlines.routeLimit; forward.Timeout != limit {
 			setting = "grpc-timeout"
 		}
 	case endReasonPerTryTimeout:
-		limit = e.perTryTimeout
+		limit = e.fwd.deadlines.perTryTimeout
 	case endReasonPerTryIdleTimeout:
-		limit = e.retry.policy.PerTryIdleTimeout
+		limit = e.fwd.retry.policy.PerTryIdleTimeout
 	case endReasonStreamIdleTimeout:
 		if limit = e.httpConnManager.StreamIdleTimeout; forward.IdleTimeout > 0 {
 			limit, setting = forward.IdleTimeout, "idle_timeout"
@@ -165,9 +165,9 @@ func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting st
 			limit = forward.MaxStreamDuration
 		}
 	case endReasonUpstreamMaxDuration:
-		limit = e.cluster.Config().MaxStreamDuration
+		limit = e.fwd.cluster.Config().MaxStreamDuration
 	case endReasonConfigChanged:
-		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
+		limit = cmp.Or(e.fwd.env.DrainTime, recheck.DefaultDrainTime)
 	case endReasonFilterTimeout: // only the filter knows the duration
 	case endReasonRequestTimeout:
 		limit = e.httpConnManager.RequestTimeout

@@ -3,6 +3,7 @@ package exchange
 import (
 	"errors"
 	"io"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
@@ -29,7 +30,13 @@ func (e *exchange) Route() (any, string) {
 	return r, e.clusterName(r)
 }
 
-func (e *exchange) ClearRoute() { e.route, e.routed, e.weightedCluster = nil, false, nil }
+func (e *exchange) ClearRoute() { e.fwd.route, e.routed, e.weightedCluster = nil, false, nil }
+
+func (e *exchange) OnAbort(f func()) bool { return e.fwd.deadlines.onAbort(f) }
+
+func (e *exchange) AbortRequest() { e.fwd.deadlines.abort() }
+
+func (e *exchange) SleepUnlessAborted(d time.Duration) bool { return e.fwd.deadlines.sleep(d) }
 
 func (e *exchange) HasBody() bool {
 	if e.x.Response != nil {
@@ -45,7 +52,7 @@ func (e *exchange) currentBodyFilterChain() *bodyFilterChain {
 	if e.x.Response != nil {
 		return e.responseBodyFilterChain()
 	}
-	return &e.body.bodyFilterChain
+	return &e.fwd.body.bodyFilterChain
 }
 
 func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
@@ -68,30 +75,30 @@ func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
 // readRequestBody implements ReadBody for the request. A stream timeout or a
 // client reset interrupts the read.
 func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
-	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete &&
-		!e.body.hasReplacementBody() {
+	if available, all := e.fwd.body.source().Buffered(); available == 0 && !all && !e.fwd.body.complete &&
+		!e.fwd.body.hasReplacementBody() {
 		e.send100Continue()
 	}
 	down := e.downstream
-	if !e.OnAbort(func() { stopReading(down) }) {
+	if !e.fwd.deadlines.onAbort(func() { stopReading(down) }) {
 		return nil, false, errRequestAborted
 	}
-	defer e.OnAbort(nil)
-	defer e.markCachedClockStale()
-	err = e.body.readAhead(e.body.source(), limit, e.budget(), func(n int, _ error) {
-		if !e.body.hasReplacementBody() {
-			e.rec.BytesReceived += uint64(n)
+	defer e.fwd.deadlines.onAbort(nil)
+	defer e.fwd.deadlines.markCachedClockStale()
+	err = e.fwd.body.readAhead(e.fwd.body.source(), limit, e.budget(), func(n int, _ error) {
+		if !e.fwd.body.hasReplacementBody() {
+			e.fwd.rec.BytesReceived += uint64(n)
 		}
-		e.markStreamActivity()
+		e.fwd.deadlines.markStreamActivity()
 	})
 	if err != nil {
-		e.body.recordReadError(err)
+		e.fwd.body.recordReadError(err)
 		return nil, false, err
 	}
-	if e.body.complete {
-		e.stopRequestTimeout()
+	if e.fwd.body.complete {
+		e.fwd.deadlines.stopRequestTimeout()
 	}
-	body, complete = e.body.peek(limit)
+	body, complete = e.fwd.body.peek(limit)
 	return body, complete, nil
 }
 
@@ -119,13 +126,13 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
 	p := e.responseBodyFilterChain()
 	if p.readErr == nil {
-		from := p.replacedOrOriginalBody(e.lease.Stream)
+		from := p.replacedOrOriginalBody(e.fwd.lease.Stream)
 		p.readErr = p.readAhead(from, limit, e.budget(), func(n int, err error) {
 			if !p.hasReplacementBody() {
-				e.rec.UpstreamWireBytesReceived += uint64(n)
+				e.fwd.rec.UpstreamWireBytesReceived += uint64(n)
 			}
-			e.markStreamActivity()
-			e.markCachedClockStale()
+			e.fwd.deadlines.markStreamActivity()
+			e.fwd.deadlines.markCachedClockStale()
 			if err == io.EOF {
 				e.recordResponseEnd(from.Trailer())
 			}

@@ -225,18 +225,18 @@ func (e *exchange) TakeBody() filter.BodySource {
 	case !e.HasBody():
 		return nil
 	case e.x.Response == nil:
-		if !e.body.complete {
+		if !e.fwd.body.complete {
 			e.send100Continue()
 		}
 		down := e.downstream
-		return e.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.storeActivityTime)
+		return e.fwd.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.fwd.deadlines.storeActivityTime)
 	}
 	p := e.responseBodyFilterChain()
 	if p.complete {
 		return p.takeBody(nil, nil)
 	}
-	up := e.lease.Stream
-	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime)
+	up := e.fwd.lease.Stream
+	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.fwd.deadlines.storeActivityTime)
 }
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
@@ -248,9 +248,9 @@ func (e *exchange) SetBodySource(s filter.BodySource) {
 func (e *exchange) SetBody(b []byte) {
 	if e.x.Response == nil {
 		if e.requestHasNoBody {
-			e.requestHasNoBody, e.body.none, e.body.complete = false, false, true
+			e.requestHasNoBody, e.fwd.body.none, e.fwd.body.complete = false, false, true
 		}
-		e.body.recordReadError(e.body.replaceBody(b, e.budget()))
+		e.fwd.body.recordReadError(e.fwd.body.replaceBody(b, e.budget()))
 		return
 	}
 	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {

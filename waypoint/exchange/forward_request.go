@@ -25,7 +25,7 @@ func (e *exchange) forwardRequest() ConnectTunnelHandler {
 	e.acceptedByAllFilters = true
 	switch {
 	case e.sendRouteLocalReply(r):
-	case r.Forward.TerminatesConnect && e.req.Method == http.MethodConnect:
+	case r.Forward.TerminatesConnect && e.fwd.req.Method == http.MethodConnect:
 		return e.terminateConnect(r)
 	default:
 		e.proxyWithRetries(r)
@@ -44,12 +44,12 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 		e.failClosed(r.ConfigErr)
 	case r.Redirect != nil:
 		e.checkRedirectLoop(r.Redirect.Status)
-		e.sendRedirectOrDirectResponse(endReasonRedirect, r.Redirect.Status, "", r.Redirect.Location(&e.req))
+		e.sendRedirectOrDirectResponse(endReasonRedirect, r.Redirect.Status, "", r.Redirect.Location(&e.fwd.req))
 	case r.Direct != nil:
 		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
-			r.Direct.Location(&e.req))
+			r.Direct.Location(&e.fwd.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(e.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(e.fwd.req.Upgrade))
 	default:
 		return false
 	}
@@ -74,22 +74,22 @@ func (e *exchange) matchRoute() *route.Route {
 		if e.httpConnManager.Routes == nil {
 			return nil
 		}
-		e.rec.Routings++
+		e.fwd.rec.Routings++
 		// TLS listeners accept only clients with a verified certificate.
-		e.route = e.httpConnManager.Routes.Match(&route.Request{
-			Head: &e.req, Metadata: e.x.Metadata.Get, HasClientCert: e.x.Conn.TLS,
+		e.fwd.route = e.httpConnManager.Routes.Match(&route.Request{
+			Head: &e.fwd.req, Metadata: e.x.Metadata.Get, HasClientCert: e.x.Conn.TLS,
 		})
-		if r := e.route; r != nil {
-			e.rec.RouteName = r.Name
+		if r := e.fwd.route; r != nil {
+			e.fwd.rec.RouteName = r.Name
 			if r.VirtualHost != nil {
-				e.rec.VirtualHost = r.VirtualHost.Name
+				e.fwd.rec.VirtualHost = r.VirtualHost.Name
 			}
 			if r.Forward != nil && len(r.Forward.Clusters) > 0 {
 				e.weightedCluster = r.Forward.PickCluster(rand.Uint64())
 			}
 		}
 	}
-	return e.route
+	return e.fwd.route
 }
 
 // recordDestination looks up the cluster of the route r, sets e.cluster, and
@@ -99,13 +99,13 @@ func (e *exchange) recordDestination(r *route.Route) {
 		return
 	}
 	name := e.clusterName(r)
-	e.rec.UpstreamCluster = name
-	if e.cluster = e.env.Clusters.Get(name); e.cluster == nil {
+	e.fwd.rec.UpstreamCluster = name
+	if e.fwd.cluster = e.fwd.env.Clusters.Get(name); e.fwd.cluster == nil {
 		return
 	}
-	e.rec.UpstreamClusterAlt = e.cluster.Config().AltStatName
-	if s := &e.cluster.Config().Service; s.Host != "" {
-		e.rec.Service = s
+	e.fwd.rec.UpstreamClusterAlt = e.fwd.cluster.Config().AltStatName
+	if s := &e.fwd.cluster.Config().Service; s.Host != "" {
+		e.fwd.rec.Service = s
 	}
 }
 
@@ -118,7 +118,7 @@ func (e *exchange) clusterName(r *route.Route) string {
 	if r.Forward == nil || r.Forward.ClusterHeader == "" {
 		return ""
 	}
-	name, _ := e.req.Get(r.Forward.ClusterHeader)
+	name, _ := e.fwd.req.Get(r.Forward.ClusterHeader)
 	return name
 }
 
@@ -126,13 +126,13 @@ func (e *exchange) clusterName(r *route.Route) string {
 // unsupported, it sends a local reply and returns false.
 func (e *exchange) resolveCluster(r *route.Route) bool {
 	e.recordDestination(r)
-	if e.cluster == nil {
+	if e.fwd.cluster == nil {
 		a := endReasonNoCluster.localReply()
 		a.Status = r.Forward.NotFoundStatus
 		e.sendLocalReply(a)
 		return false
 	}
-	if cfg := e.cluster.Config(); cfg.ConfigErr != nil {
+	if cfg := e.fwd.cluster.Config(); cfg.ConfigErr != nil {
 		e.failClosed(cfg.ConfigErr)
 		return false
 	}
@@ -152,8 +152,8 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 	}
 	var handler ConnectTunnelHandler
 	noDestination := endReasonNoService.localReply()
-	if to := e.cluster.Config().InternalListener; to != nil {
-		if handler = e.env.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
+	if to := e.fwd.cluster.Config().InternalListener; to != nil {
+		if handler = e.fwd.env.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
 			noDestination.Cause, noDestination.Reason = failures.RefusedConfig, to.ConfigErr.Error()
 		}
 	}
@@ -161,18 +161,18 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 		e.sendLocalReply(noDestination)
 		return nil
 	}
-	e.resp.Reset()
-	e.resp.Status = http.StatusOK
-	e.rec.ResponseCodeDetails = "via_upstream"
-	e.rec.Attempts, e.rec.UpstreamHost, e.rec.Link = 1,
-		internalHostPrefix+e.cluster.Config().InternalListener.Name+"/", connInfoForInternalListener
+	e.fwd.resp.Reset()
+	e.fwd.resp.Status = http.StatusOK
+	e.fwd.rec.ResponseCodeDetails = "via_upstream"
+	e.fwd.rec.Attempts, e.fwd.rec.UpstreamHost, e.fwd.rec.Link = 1,
+		internalHostPrefix+e.fwd.cluster.Config().InternalListener.Name+"/", connInfoForInternalListener
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
-	if !e.runResponseFilters(&e.resp, true) {
+	if !e.runResponseFilters(&e.fwd.resp, true) {
 		e.sendReplacementReply()
 		return nil
 	}
-	if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
+	if e.writeHead(&e.fwd.resp, false) != nil || e.downstream.Flush() != nil {
 		return nil
 	}
 	e.downstream.OnReset(nil)
@@ -197,37 +197,37 @@ type tunnelCapableStream interface{ AsTunnelConn() message.TransportConn }
 func (e *exchange) proxyWithRetries(r *route.Route) {
 	f := r.Forward
 	if !e.resolveCluster(r) || len(e.httpConnManager.StrictHeaders) > 0 && e.rejectInvalidEnvoyHeader() ||
-		e.cluster.Config().DropFraction > 0 && e.dropForOverload() {
+		e.fwd.cluster.Config().DropFraction > 0 && e.dropForOverload() {
 		return
 	}
-	e.retry.loadPolicy(f.Retry, &e.req.Fields)
+	e.fwd.retry.loadPolicy(f.Retry, &e.fwd.req.Fields)
 	total, perTry := e.effectiveTimeouts(f)
 	e.setTimeoutHeaders(f, total, perTry)
 	e.rewriteRequest(r)
-	e.retry.disableIfNotRetriable(&e.req)
+	e.fwd.retry.disableIfNotRetriable(&e.fwd.req)
 	if len(f.Mirrors) > 0 {
 		e.startMirrors(f)
 	}
 	if total > 0 {
-		e.routeLimit = total
+		e.fwd.deadlines.routeLimit = total
 		if e.requestHasNoBody {
-			e.markRequestComplete(e.elapsed())
+			e.fwd.deadlines.markRequestComplete(e.fwd.deadlines.elapsed())
 		}
-		defer e.stopRouteTimeout()
+		defer e.fwd.deadlines.stopRouteTimeout()
 	}
-	e.applyRouteTimeouts(f)
+	e.fwd.deadlines.applyRouteTimeouts(f)
 	pick := e.newLoadBalancerContext(f)
-	e.connPoolKey = e.cluster.ConnPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
-	timeoutStart := e.requestDuration() // 0 until the whole request has arrived
-	for e.perTryTimeout = perTry; ; e.attemptIndex++ {
-		isRetry := e.retry.holdsRetrySlot
-		e.retry.holdsRetrySlot = false
+	e.fwd.connPoolKey = e.fwd.cluster.ConnPoolKeyForRequest(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+	timeoutStart := e.fwd.deadlines.requestDuration() // 0 until the whole request has arrived
+	for e.fwd.deadlines.perTryTimeout = perTry; ; e.fwd.attemptIndex++ {
+		isRetry := e.fwd.retry.holdsRetrySlot
+		e.fwd.retry.holdsRetrySlot = false
 		failed := e.runUpstreamAttempt(&pick)
 		for moves := 0; failed != nil && failed.endpointUnresponsive && moves < cluster.MaxHostReselections; moves++ {
 			failed = e.runUpstreamAttempt(&pick)
 		}
 		if isRetry {
-			e.cluster.EndRetry()
+			e.fwd.cluster.EndRetry()
 		}
 		if failed == nil {
 			break
@@ -237,30 +237,30 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 			break
 		}
 		e.recordRetriedAttempt(failed)
-		if e.attemptIndex == 0 {
+		if e.fwd.attemptIndex == 0 {
 			// The retry overwrites it.
-			e.getOrAllocRarelyUsedState().firstAttemptStart = e.rec.Timing.PoolWait
+			e.getOrAllocRarelyUsedState().firstAttemptStart = e.fwd.rec.Timing.PoolWait
 		}
-		timeoutStart = cmp.Or(timeoutStart, e.requestDuration())
+		timeoutStart = cmp.Or(timeoutStart, e.fwd.deadlines.requestDuration())
 		left := total
 		// A request that is resent because its connection was closed is unchanged.
-		if total > 0 && timeoutStart > 0 && e.retry.holdsRetrySlot {
-			left = max(total-max(e.elapsed()-timeoutStart, 0), 1)
+		if total > 0 && timeoutStart > 0 && e.fwd.retry.holdsRetrySlot {
+			left = max(total-max(e.fwd.deadlines.elapsed()-timeoutStart, 0), 1)
 		}
 		e.setTimeoutHeaders(f, left, perTry)
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
 			// Envoy treats the cluster's max_stream_duration as a reset.
 			timedOut := failed.hasFlag(reasonIsTimeout) && failed.requestEndReason != endReasonUpstreamMaxDuration
-			e.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(timedOut))
+			e.fwd.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(timedOut))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.
-	if e.retry.holdsRetrySlot {
-		e.cluster.EndRetry()
+	if e.fwd.retry.holdsRetrySlot {
+		e.fwd.cluster.EndRetry()
 	}
-	if !e.body.none {
-		e.body.stopBackgroundCopy()
-		e.body.cancelMirrors()
+	if !e.fwd.body.none {
+		e.fwd.body.stopBackgroundCopy()
+		e.fwd.body.cancelMirrors()
 	}
 }
 
@@ -274,30 +274,30 @@ const maxInterimResponses = 5
 // headers. It returns nil if it has forwarded a response to the client, even if
 // only in part.
 func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemptFailure {
-	host, f := e.pickHost(pick)
+	host, f := e.fwd.pickHost(pick)
 	if f != nil {
 		return f
 	}
 	defer host.EndRequest()
-	if f := e.connect(host, e.downstream.Version()); f != nil {
+	if f := e.fwd.connect(host, e.downstream.Version()); f != nil {
 		return f
 	}
-	up := e.lease.Stream
+	up := e.fwd.lease.Stream
 	defer func() {
-		if e.body.relay != nil {
-			e.body.relay.detach(up)
+		if e.fwd.body.relay != nil {
+			e.fwd.body.relay.detach(up)
 		}
-		e.lease.Release()
+		e.fwd.lease.Release()
 	}()
-	clientAborted, expired := e.attachUpstream(up)
-	defer e.unregisterUpstreamStream()
+	clientAborted, expired := e.fwd.deadlines.attachUpstream(up)
+	defer e.fwd.deadlines.unregisterUpstreamStream()
 	if clientAborted {
 		expired = endReasonDownstreamAborted
 	}
-	if expired == nil && e.chainResolver != nil {
+	if expired == nil && e.recheck.chainResolver != nil {
 		// This must follow attachUpstream, after which
 		// HTTPProxy.RecheckInFlightRequests sees the request.
-		if chain, tunnel := e.chainResolver.RecheckFilterChain(); chain != e.chain || tunnel.Action != recheck.Keep {
+		if chain, tunnel := e.recheck.chainResolver.RecheckFilterChain(); chain != e.chain || tunnel.Action != recheck.Keep {
 			expired = e.checkStillAllowedBeforeSending(chain, tunnel)
 		}
 	}
@@ -305,42 +305,42 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		up.Reset(message.Cancel)
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	}
-	if e.perTryTimeout > 0 {
-		e.armPerTryTimeout()
-		defer e.stopPerTryTimeout()
+	if e.fwd.deadlines.perTryTimeout > 0 {
+		e.fwd.deadlines.armPerTryTimeout()
+		defer e.fwd.deadlines.stopPerTryTimeout()
 	}
-	if idle := e.retry.policy.PerTryIdleTimeout; idle > 0 {
-		defer e.startIdleTimer(idle, endReasonPerTryIdleTimeout).Stop()
+	if idle := e.fwd.retry.policy.PerTryIdleTimeout; idle > 0 {
+		defer e.fwd.deadlines.startIdleTimer(idle, endReasonPerTryIdleTimeout).Stop()
 	}
-	if d := e.cluster.Config().MaxStreamDuration; d > 0 {
-		defer e.startTimer(d, endReasonUpstreamMaxDuration).Stop()
+	if d := e.fwd.cluster.Config().MaxStreamDuration; d > 0 {
+		defer e.fwd.deadlines.startTimer(d, endReasonUpstreamMaxDuration).Stop()
 	}
-	if f := e.sendRequest(); f != nil {
+	if f := e.fwd.sendRequest(); f != nil {
 		return f
 	}
-	end, f := e.receiveHeaders()
-	for interim := 0; f == nil && e.resp.IsInformational(); end, f = e.receiveHeaders() {
+	end, f := e.fwd.receiveHeaders()
+	for interim := 0; f == nil && e.fwd.resp.IsInformational(); end, f = e.fwd.receiveHeaders() {
 		if interim == maxInterimResponses {
 			continue
 		}
 		interim++
 		// The client has disconnected.
-		if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
+		if e.writeHead(&e.fwd.resp, false) != nil || e.downstream.Flush() != nil {
 			up.Reset(message.Cancel)
 			return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
 		}
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.retry.retryOn, e.retry.maxRetries, e.retry.disallowTransparentRetry = 0, 0, true
+		e.fwd.retry.retryOn, e.fwd.retry.maxRetries, e.fwd.retry.disallowTransparentRetry = 0, 0, true
 	}
 	if f != nil {
 		return f
 	}
-	e.recordResponse()
-	e.gotORCAReportInHeaders = e.lease.Host.RecordLoadReport(&e.resp.Fields)
-	if e.shouldRetryResponse(&e.resp) {
-		e.retry.retryAfterDelay = e.retry.policy.ResetDelay(&e.resp, time.Now())
+	e.fwd.recordResponse()
+	e.gotORCAReportInHeaders = e.fwd.lease.Host.RecordLoadReport(&e.fwd.resp.Fields)
+	if e.shouldRetryResponse(&e.fwd.resp) {
+		e.fwd.retry.retryAfterDelay = e.fwd.retry.policy.ResetDelay(&e.fwd.resp, time.Now())
 		if !end {
 			up.Reset(message.Cancel)
 		}
@@ -353,12 +353,12 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 // newLoadBalancerContext returns the request attributes for load balancing. All
 // attempts use the hash that is computed for the first one.
 func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext {
-	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}
+	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.fwd.req.Authority}
 	if f.Retry != nil {
 		p.MaxHostSelectionRetries = f.Retry.MaxHostPicks
 	}
 	if len(f.HashPolicies) > 0 {
-		p.Hash, p.HasHash = f.Hash(&e.req, e.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
+		p.Hash, p.HasHash = f.Hash(&e.fwd.req, e.fwd.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
 			v := route.CookieValue(e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 			e.getOrAllocRarelyUsedState().hashCookies = append(e.getOrAllocRarelyUsedState().hashCookies,
 				h.SetCookie(v))
@@ -374,7 +374,7 @@ func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext 
 // have set such a header.
 func (e *exchange) rejectInvalidEnvoyHeader() bool {
 	for _, name := range e.httpConnManager.StrictHeaders {
-		v, ok := e.req.Fields.Get(name)
+		v, ok := e.fwd.req.Fields.Get(name)
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
@@ -406,7 +406,7 @@ func isValidEnvoyHeader(name, v string) bool {
 // drop_overloads setting specifies. It reports whether it rejected this
 // request.
 func (e *exchange) dropForOverload() bool {
-	drop := e.cluster.Config().DropFraction
+	drop := e.fwd.cluster.Config().DropFraction
 	if drop < 1 && rand.Float64() >= drop {
 		return false
 	}
@@ -424,8 +424,8 @@ func (e *exchange) dropForOverload() bool {
 // rewriteRequest applies the route's rewrites to the request headers, and adds
 // the tracing headers.
 func (e *exchange) rewriteRequest(r *route.Route) {
-	r.ApplyRequest(&e.req, e.weightedCluster, &e.rec)
+	r.ApplyRequest(&e.fwd.req, e.weightedCluster, &e.fwd.rec)
 	if e.httpConnManager.Tracer != nil {
-		e.span.Inject((*traceCarrier)(&e.req))
+		e.span.Inject((*traceCarrier)(&e.fwd.req))
 	}
 }

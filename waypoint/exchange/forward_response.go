@@ -21,15 +21,15 @@ import (
 // forwardResponse sends the upstream response in e.resp through the filters to
 // the client. end is true if the response has no body.
 func (e *exchange) forwardResponse(up message.Stream, end bool) {
-	h := &e.resp
-	since := e.elapsed()
-	e.markStreamActivity()
-	e.stopRequestTimeout()
-	if !e.body.none {
-		e.body.discard()
+	h := &e.fwd.resp
+	since := e.fwd.deadlines.elapsed()
+	e.fwd.deadlines.markStreamActivity()
+	e.fwd.deadlines.stopRequestTimeout()
+	if !e.fwd.body.none {
+		e.fwd.body.discard()
 	}
 	e.recordResponseHeaders(h, since, end)
-	e.rec.ResponseCodeDetails = cmp.Or(e.rec.ResponseCodeDetails, "via_upstream")
+	e.fwd.rec.ResponseCodeDetails = cmp.Or(e.fwd.rec.ResponseCodeDetails, "via_upstream")
 	if e.optionalState != nil {
 		for _, c := range e.optionalState.hashCookies {
 			h.Fields.Append("set-cookie", c)
@@ -38,24 +38,24 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	e.recordGRPCStatus(&h.Fields)
 	if !e.httpConnManager.SuppressEnvoyHeaders {
 		var serviceTime time.Duration
-		if sent := e.requestDuration(); sent > 0 {
+		if sent := e.fwd.deadlines.requestDuration(); sent > 0 {
 			serviceTime = max(since-sent, 0)
 		}
-		e.rec.UpstreamServiceTime = telemetry.MillisOf(serviceTime)
+		e.fwd.rec.UpstreamServiceTime = telemetry.MillisOf(serviceTime)
 		h.Fields.Set(header.XEnvoyUpstreamServiceTime, strconv.FormatInt(serviceTime.Milliseconds(), 10))
 	}
-	if e.route != nil {
+	if e.fwd.route != nil {
 		e.setAttemptCount(h)
-		e.route.ApplyResponse(h, e.weightedCluster, &e.rec)
+		e.fwd.route.ApplyResponse(h, e.weightedCluster, &e.fwd.rec)
 	}
 	proceed := e.runResponseFilters(h, end)
 	if e.responseFilters != nil && e.responseFilters.detached != nil {
-		defer func() { e.rec.UpstreamWireBytesReceived += e.responseFilters.detached.closeAllReaders() }()
+		defer func() { e.fwd.rec.UpstreamWireBytesReceived += e.responseFilters.detached.closeAllReaders() }()
 	}
 	if !proceed {
 		up.Reset(message.Cancel)
 		// The end of the drain time interrupted the filter.
-		if e.whichTimeoutExpired() == endReasonConfigChanged {
+		if e.fwd.deadlines.whichTimeoutExpired() == endReasonConfigChanged {
 			e.x.TakePendingLocalReply()
 			e.denyOrResetAfterConfigChange()
 			return
@@ -71,13 +71,13 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 		replacement := e.responseFilters.detached.replacementBody
 		// Once the upstream has finished, nothing else would interrupt a read
 		// from the filter.
-		e.OnAbort(replacement.Close)
-		defer e.OnAbort(nil)
+		e.fwd.deadlines.onAbort(replacement.Close)
+		defer e.fwd.deadlines.onAbort(nil)
 	}
 	end = e.noResponseBody
 	e.addStandardHeaders(h)
 	if !end {
-		e.responseStarted.Store(true)
+		e.recheck.responseStarted.Store(true)
 	}
 	if h.Status == http.StatusSwitchingProtocols {
 		e.switchProtocols(up)
@@ -116,7 +116,7 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 	blocks, _ := from.(message.ZeroCopyReader)
 	for {
 		if long && blocks != nil {
-			e.markCachedClockStale()
+			e.fwd.deadlines.markCachedClockStale()
 			if p, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
 				if !e.forwardChunk(p, up) {
 					return
@@ -129,7 +129,7 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !complete || !whole {
 			// The request blocks for more data, or has blocked while writing to
 			// the client.
-			e.markCachedClockStale()
+			e.fwd.deadlines.markCachedClockStale()
 		}
 		whole = complete
 		// Flush the headers now, because the body may be slow to start, as with
@@ -207,7 +207,7 @@ func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 		return false
 	}
 	if len(p.buffered) > 0 {
-		e.rec.BytesSent += uint64(len(p.buffered))
+		e.fwd.rec.BytesSent += uint64(len(p.buffered))
 		if _, err := e.downstream.Write(p.buffered); err != nil {
 			up.Reset(message.Cancel)
 			return false
@@ -223,22 +223,22 @@ func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 // filterResponseChunk counts a chunk of the response body for telemetry, passes
 // it through the body filters, and returns the bytes to send to the client.
 func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
-	if e.rec.Timing.UpstreamFirstBody == 0 {
-		e.rec.Timing.UpstreamFirstBody = telemetry.At(e.elapsed())
-		if e.resp.Status == http.StatusBadRequest && diagnosis.IsTLSRequiredResponse(p) {
+	if e.fwd.rec.Timing.UpstreamFirstBody == 0 {
+		e.fwd.rec.Timing.UpstreamFirstBody = telemetry.At(e.fwd.deadlines.elapsed())
+		if e.fwd.resp.Status == http.StatusBadRequest && diagnosis.IsTLSRequiredResponse(p) {
 			t := e.getOrAllocRarelyUsedState()
-			t.cause, t.status, t.reason = failures.WrongProtocol, e.resp.Status, "TLS"
+			t.cause, t.status, t.reason = failures.WrongProtocol, e.fwd.resp.Status, "TLS"
 		}
 	}
-	e.rec.UpstreamWireBytesReceived += uint64(len(p))
-	e.markStreamActivity()
+	e.fwd.rec.UpstreamWireBytesReceived += uint64(len(p))
+	e.fwd.deadlines.markStreamActivity()
 	if e.responseFilters != nil && len(e.responseFilters.filters) > 0 {
 		var err error
 		if p, err = e.responseFilters.runFilters(0, p, nil); err != nil {
 			return nil, err
 		}
 	}
-	e.rec.BytesSent += uint64(len(p))
+	e.fwd.rec.BytesSent += uint64(len(p))
 	return p, nil
 }
 
@@ -250,7 +250,7 @@ func (e *exchange) finishResponseBody(from bodyReader) {
 	if p := e.responseFilters; p != nil && len(p.filters) > 0 {
 		rest, err := p.filterChunk(nil, true, from)
 		if err == nil && len(rest) > 0 {
-			e.rec.BytesSent += uint64(len(rest))
+			e.fwd.rec.BytesSent += uint64(len(rest))
 			_, err = e.downstream.Write(rest)
 		}
 		if err != nil {
@@ -266,8 +266,8 @@ func (e *exchange) finishResponseBody(from bodyReader) {
 // be nil.
 func (e *exchange) closeResponse(trailer *header.Fields) {
 	if trailer != nil {
-		e.rec.ResponseTrailers = trailer
-		e.rec.HeaderBytesSent += headerNamesAndValuesSize(trailer)
+		e.fwd.rec.ResponseTrailers = trailer
+		e.fwd.rec.HeaderBytesSent += headerNamesAndValuesSize(trailer)
 	}
 	if e.downstream.CloseWrite(trailer) == nil {
 		e.phase = phaseComplete
@@ -279,19 +279,19 @@ func (e *exchange) closeResponse(trailer *header.Fields) {
 // content-length, because the client then needs the end of the message to know
 // that the body is complete.
 func (e *exchange) sentFullContentLength() bool {
-	length, err := strconv.ParseUint(e.resp.Fields.Value(header.ContentLength), 10, 63)
-	return err == nil && e.rec.BytesSent == length
+	length, err := strconv.ParseUint(e.fwd.resp.Fields.Value(header.ContentLength), 10, 63)
+	return err == nil && e.fwd.rec.BytesSent == length
 }
 
 // switchProtocols sends a 101 response and then copies bytes in both
 // directions, until both sides have closed or one of them fails.
 func (e *exchange) switchProtocols(up message.Stream) {
-	e.stopRouteTimeout() // an upgraded connection may stay open
-	if e.writeHead(&e.resp, false) != nil || e.downstream.Flush() != nil {
+	e.fwd.deadlines.stopRouteTimeout() // an upgraded connection may stay open
+	if e.writeHead(&e.fwd.resp, false) != nil || e.downstream.Flush() != nil {
 		up.Reset(message.Cancel)
 		return
 	}
-	e.body.startBackgroundCopy(up)
+	e.fwd.body.startBackgroundCopy(up)
 	e.copyResponseBody(up)
 	if e.phase == phaseComplete {
 		// Envoy logs every HTTP/1.1 WebSocket close as a message that was cut
@@ -302,7 +302,7 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).
-		e.body.waitForUploadEnd()
+		e.fwd.body.waitForUploadEnd()
 	}
 }
 
@@ -311,12 +311,12 @@ func (e *exchange) switchProtocols(up message.Stream) {
 func (e *exchange) writeHead(h *message.Head, end bool) error {
 	if !h.IsInformational() {
 		e.phase = max(e.phase, phaseSendingResponse)
-		e.rec.ResponseCode = h.Status
-		e.rec.ResponseHeaders = (*telemetryHeaderView)(h)
+		e.fwd.rec.ResponseCode = h.Status
+		e.fwd.rec.ResponseHeaders = (*telemetryHeaderView)(h)
 		all, fields := sentHeaderSize(h, e.downstream.Version())
-		e.rec.WireBytesSent += all
-		e.rec.HeaderBytesSent = fields
-		e.rec.Timing.DownstreamFirstTx = telemetry.At(e.elapsed())
+		e.fwd.rec.WireBytesSent += all
+		e.fwd.rec.HeaderBytesSent = fields
+		e.fwd.rec.Timing.DownstreamFirstTx = telemetry.At(e.fwd.deadlines.elapsed())
 	}
 	err := e.downstream.WriteHead(h, end)
 	if err == nil && end {
@@ -335,21 +335,21 @@ func (e *exchange) writeHead(h *message.Head, end bool) error {
 func (e *exchange) addStandardHeaders(h *message.Head) {
 	e.setServerHeader(h)
 	if !h.Fields.Has(header.Date) {
-		now := e.rec.Start
+		now := e.fwd.rec.Start
 		// Reuse the clock reading from when the upstream response arrived.
-		if d, ok := e.rec.Timing.UpstreamFirstRx.SinceStart().Get(); ok {
+		if d, ok := e.fwd.rec.Timing.UpstreamFirstRx.SinceStart().Get(); ok {
 			now = now.Add(d)
 		} else {
 			now = time.Now()
 		}
-		h.Fields.AppendByID(header.Date, e.env.dateHeaderCache.get(now))
+		h.Fields.AppendByID(header.Date, e.fwd.env.dateHeaderCache.get(now))
 	}
-	if r := e.route; r != nil && e.httpConnManager.Tracer != nil && e.spanNameFromGateway == "" && r.Operation != "" &&
+	if r := e.fwd.route; r != nil && e.httpConnManager.Tracer != nil && e.spanNameFromGateway == "" && r.Operation != "" &&
 		r.PropagateOperation {
 		h.Fields.Set(header.XEnvoyDecoratorOperation, r.Operation)
 	}
-	if e.httpConnManager.ReturnRequestID && e.req.Fields.Has(header.XRequestID) {
-		h.Fields.Set(header.XRequestID, e.req.Fields.Value(header.XRequestID))
+	if e.httpConnManager.ReturnRequestID && e.fwd.req.Fields.Has(header.XRequestID) {
+		h.Fields.Set(header.XRequestID, e.fwd.req.Fields.Value(header.XRequestID))
 	}
 }
 
@@ -369,7 +369,7 @@ func (e *exchange) setServerHeader(h *message.Head) {
 // setAttemptCount adds x-envoy-attempt-count to the response h, if the virtual
 // host enables it.
 func (e *exchange) setAttemptCount(h *message.Head) {
-	if n := e.rec.Attempts; n > 0 && e.route.VirtualHost != nil && e.route.VirtualHost.AttemptCountInResponse {
+	if n := e.fwd.rec.Attempts; n > 0 && e.fwd.route.VirtualHost != nil && e.fwd.route.VirtualHost.AttemptCountInResponse {
 		h.Fields.Set(header.XEnvoyAttemptCount, strconv.Itoa(n))
 	}
 }

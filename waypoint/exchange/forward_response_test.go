@@ -28,11 +28,11 @@ func TestDisconnectAfterFullResponseIsNotFailure(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			gone := &message.ResetError{Code: message.Cancel, ResetByPeer: true}
 			e := &exchange{}
-			e.downstreamReset.Store(gone)
+			e.fwd.deadlines.downstreamReset.Store(gone)
 			if c.length != "" {
-				e.resp.Fields.Set(header.ContentLength, c.length)
+				e.fwd.resp.Fields.Set(header.ContentLength, c.length)
 			}
-			e.rec.BytesSent = c.sent
+			e.fwd.rec.BytesSent = c.sent
 			e.abortResponse(gone)
 			if (e.phase == phaseComplete) != c.whole {
 				t.Errorf("response complete = %v, want %v", e.phase == phaseComplete, c.whole)
@@ -98,9 +98,9 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 					httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
 				},
 			}
-			e.start = time.Now()
+			e.fwd.deadlines.start = time.Now()
 			e.copyResponseBody(&chunkedResponseStream{chunks: c.chunks})
-			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
+			last, ok := e.fwd.rec.Timing.UpstreamLastRx.SinceStart().Get()
 			if !ok || (last >= each) != c.late || e.phase != phaseComplete {
 				t.Errorf("%q: time of the last byte = %v (set: %v), want late = %v", c.chunks, last, ok, c.late)
 			}
@@ -141,8 +141,8 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	},
 		&fakeUnbufferedUpstreamStream{remainingBytes: size}
 	e.copyResponseBody(up)
-	if e.phase != phaseComplete || e.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
+	if e.phase != phaseComplete || e.fwd.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
 		t.Errorf("sent %d bytes in %d reads with complete = %t, want %v in large reads",
-			e.rec.BytesSent, up.readCount, e.phase == phaseComplete, size)
+			e.fwd.rec.BytesSent, up.readCount, e.phase == phaseComplete, size)
 	}
 }

@@ -22,13 +22,13 @@ type headerUnderscoreFilter struct{ rejectsRequest bool }
 // trailers. It returns false if it has rejected the request.
 func (e *exchange) checkHeaderNameUnderscores() bool {
 	u := headerUnderscoreFilter{rejectsRequest: e.httpConnManager.RejectUnderscores}
-	if u.apply(&e.req.Fields) {
+	if u.apply(&e.fwd.req.Fields) {
 		e.AddBodyFilter(u)
 		return true
 	}
 	if e.downstream.Version() == message.HTTP2 { // Envoy resets the stream without a reply
-		e.env.Stats.Malformed.Add(1)
-		e.rec.ResponseCodeDetails = "http2.unexpected_underscore"
+		e.fwd.env.Stats.Malformed.Add(1)
+		e.fwd.rec.ResponseCodeDetails = "http2.unexpected_underscore"
 		e.downstream.Reset(message.ProtocolError)
 		return false
 	}

@@ -21,7 +21,7 @@ type clientBudget struct {
 }
 
 // budget returns the memory budget of the request's client.
-func (e *exchange) budget() clientBudget { return clientBudget{e.env, e.rec.PeerPrincipal} }
+func (e *exchange) budget() clientBudget { return clientBudget{e.fwd.env, e.fwd.rec.PeerPrincipal} }
 
 // TryReserve implements [filter.MemoryBudget].
 func (c clientBudget) TryReserve(n int64) bool {

@@ -60,15 +60,15 @@ func (env *HTTPProxy) RecheckInFlightRequests() {
 // looks up the request's current filter chain. It is nil unless e holds a
 // request with an upstream stream.
 func (e *exchange) prepareForConfigRecheck() (generation uint64, chains FilterChainResolver) {
-	d := &e.deadlines
+	d := &e.fwd.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.upstream == nil || e.chainResolver == nil {
+	if d.upstream == nil || e.recheck.chainResolver == nil {
 		return 0, nil
 	}
 	// The next request that uses e gets a new generation.
 	d.hasTimers = true
-	return d.generation, e.chainResolver
+	return d.generation, e.recheck.chainResolver
 }
 
 // checkStillAllowedBeforeSending checks whether the request may still be sent
@@ -79,11 +79,11 @@ func (e *exchange) prepareForConfigRecheck() (generation uint64, chains FilterCh
 func (e *exchange) checkStillAllowedBeforeSending(chain *compiled.Chain, tunnel recheck.Decision) *requestEndReason {
 	generation, _ := e.prepareForConfigRecheck()
 	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
-	return e.whichTimeoutExpired()
+	return e.fwd.deadlines.whichTimeoutExpired()
 }
 
 // wasSentUpstream reports whether an attempt has sent the request upstream.
-func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent > 0 }
+func (e *exchange) wasSentUpstream() bool { return e.fwd.rec.UpstreamWireBytesSent > 0 }
 
 // recheckAgainstNewConfig checks the in-flight request in e against a new
 // filter chain. The request then continues, is drained or is reset.
@@ -95,30 +95,30 @@ func (e *exchange) wasSentUpstream() bool { return e.rec.UpstreamWireBytesSent >
 func (e *exchange) recheckAgainstNewConfig(
 	generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool,
 ) {
-	d := &e.deadlines
+	d := &e.fwd.deadlines
 	d.mu.Lock()
 	if d.upstream == nil || d.generation != generation {
 		d.mu.Unlock()
 		return
 	}
 	result := tunnel.StricterOf(e.checkAgainstNewChainLocked(chain))
-	resetNow := result.Action == recheck.Deny && (!sent || e.requestSnapshots.IsUpgrade() || e.responseStarted.Load())
-	if !e.lease.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
+	resetNow := result.Action == recheck.Deny && (!sent || e.recheck.requestSnapshots.IsUpgrade() || e.recheck.responseStarted.Load())
+	if !e.fwd.lease.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
 		// The upstream now requires stricter TLS than this connection has.
 		result = result.StricterOf(recheck.Decision{Action: recheck.Drain})
-		resetNow = resetNow || e.requestSnapshots.IsUpgrade()
+		resetNow = resetNow || e.recheck.requestSnapshots.IsUpgrade()
 	}
-	e.denial = result.PolicyDenial
+	e.recheck.denial = result.PolicyDenial
 	switch {
 	case resetNow:
 		d.expired = endReasonConfigChanged
 		d.abortRequestAndUnlock() // It unlocks d.mu.
 		return
 	case result.Action == recheck.Keep:
-		e.drainTimer.Stop()
+		e.recheck.drainTimer.Stop()
 	default:
 		owner := timerOwner{generation: generation}
-		e.drainTimer.StartIfNotRunning(e.env.DrainTime, func() { d.abortOnTimeout(owner, endReasonConfigChanged) })
+		e.recheck.drainTimer.StartIfNotRunning(e.fwd.env.DrainTime, func() { d.abortOnTimeout(owner, endReasonConfigChanged) })
 	}
 	d.mu.Unlock()
 }
@@ -130,24 +130,24 @@ func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Dec
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Decision{Action: recheck.Drain}
 	}
-	if chain != e.lastCheckedFilterChain {
-		e.lastCheckedFilterChain = chain
-		e.result = recheck.CheckRequest(e.httpConnManager.RecheckPlan, chain.HTTP.RecheckPlan, &e.requestSnapshots,
+	if chain != e.recheck.lastCheckedFilterChain {
+		e.recheck.lastCheckedFilterChain = chain
+		e.recheck.result = recheck.CheckRequest(e.httpConnManager.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.requestSnapshots,
 			recheck.ImmutableRequestAttributes{
-				DownstreamConn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
+				DownstreamConn: e.x.Conn, Remote: e.fwd.rec.DownstreamRemote, DirectRemote: e.fwd.rec.DownstreamDirectRemote,
 				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 			})
 	}
-	return e.result
+	return e.recheck.result
 }
 
 // recordEndedByConfigChange notes in the request's telemetry record that a
 // configuration push ended the request. If a new authorization policy denied
 // the request, it returns the denial. Otherwise it returns nil.
 func (e *exchange) recordEndedByConfigChange() *filter.Denial {
-	e.deadlines.mu.Lock()
-	denial := e.denial
-	e.deadlines.mu.Unlock()
+	e.fwd.deadlines.mu.Lock()
+	denial := e.recheck.denial
+	e.fwd.deadlines.mu.Unlock()
 	if denial == nil {
 		e.recordFlagAndDetails(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
 		t := e.getOrAllocRarelyUsedState()
@@ -155,7 +155,7 @@ func (e *exchange) recordEndedByConfigChange() *filter.Denial {
 		return nil
 	}
 	e.recordFlagAndDetails(denial.ResponseFlag, denial.TerminationDetails)
-	e.rec.Authz = denial.AuthzDecision
+	e.fwd.rec.Authz = denial.AuthzDecision
 	return denial
 }
 
@@ -197,12 +197,12 @@ type TunnelAuthzState struct {
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
-		ChainResolverForCONNECT: e.chainResolver, HBONEConn: e.x.Conn, NetworkFiltersAtAdmission: e.chain.NetworkPlan,
+		ChainResolverForCONNECT: e.recheck.chainResolver, HBONEConn: e.x.Conn, NetworkFiltersAtAdmission: e.chain.NetworkPlan,
 		httpFiltersAtAdmission: e.httpConnManager.RecheckPlan,
-		savedCONNECTAttributes: e.env.savedCONNECTRequests.GetDeduplicatedCopy(e.x.Conn.ID, &e.requestSnapshots),
+		savedCONNECTAttributes: e.fwd.env.savedCONNECTRequests.GetDeduplicatedCopy(e.x.Conn.ID, &e.recheck.requestSnapshots),
 	}
 	if a.HBONEConn == &e.connCopy {
-		a.HBONEConn = e.downstreamConnBeforeCopy
+		a.HBONEConn = e.recheck.downstreamConnBeforeCopy
 	}
 	return a
 }

@@ -103,13 +103,13 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 	} {
 		var resets []message.ResetCode
 		e := newExchange()
-		if e.generation = c.generation; c.hasUpstream {
-			e.upstream = resetRecordingStream{recordedResetCodes: &resets}
+		if e.fwd.deadlines.generation = c.generation; c.hasUpstream {
+			e.fwd.deadlines.upstream = resetRecordingStream{recordedResetCodes: &resets}
 		}
 		e.recheckAgainstNewConfig(1, nil, recheck.Decision{Action: recheck.Deny, PolicyDenial: &filter.Denial{}}, false)
-		if (e.whichTimeoutExpired() == endReasonConfigChanged) != c.wantReset ||
+		if (e.fwd.deadlines.whichTimeoutExpired() == endReasonConfigChanged) != c.wantReset ||
 			slices.Contains(resets, message.Cancel) != c.wantReset {
-			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.whichTimeoutExpired(),
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.fwd.deadlines.whichTimeoutExpired(),
 				resets, c.wantReset)
 		}
 	}
@@ -117,15 +117,15 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 
 func TestOnlyForwardedRequestsAreReauthorized(t *testing.T) {
 	e := newExchange()
-	e.chainResolver, e.generation = newTestEnv(t), 5
-	if _, chains := e.prepareForConfigRecheck(); chains != nil || e.hasTimers {
+	e.recheck.chainResolver, e.fwd.deadlines.generation = newTestEnv(t), 5
+	if _, chains := e.prepareForConfigRecheck(); chains != nil || e.fwd.deadlines.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
-	e.upstream = resetRecordingStream{}
+	e.fwd.deadlines.upstream = resetRecordingStream{}
 	if generation, chains := e.prepareForConfigRecheck(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
-	if e.deadlines.release(); e.generation == 5 {
+	if e.fwd.deadlines.release(); e.fwd.deadlines.generation == 5 {
 		t.Error("the next request has the same generation")
 	}
 }

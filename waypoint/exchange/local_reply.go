@@ -55,12 +55,12 @@ func (e *exchange) recordLocalReplyTelemetry(r *filter.Reply) {
 // buildLocalReply builds the headers of the local reply r in e.resp, and
 // returns them with the body.
 func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body string) {
-	h = &e.resp
+	h = &e.fwd.resp
 	h.Reset()
 	h.Status = r.Status
 	// As in Envoy, a route's header rules are applied last to the route's own
 	// reply, but before the headers of a filter's reply.
-	fromRoute := e.acceptedByAllFilters && e.route != nil && e.route.Forward == nil
+	fromRoute := e.acceptedByAllFilters && e.fwd.route != nil && e.fwd.route.Forward == nil
 	if !fromRoute {
 		e.addRouteResponseHeaders(h)
 	}
@@ -85,7 +85,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 		if body != "" {
 			h.Fields.Set(header.GRPCMessage, message.EncodeGRPCMessage(body))
 		}
-		e.rec.GRPCStatus, e.rec.GRPCMessage = telemetry.GRPC(uint32(code)), body
+		e.fwd.rec.GRPCStatus, e.fwd.rec.GRPCMessage = telemetry.GRPC(uint32(code)), body
 		body = ""
 	} else if body != "" {
 		h.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
@@ -113,7 +113,7 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 	if !e.acceptedByAllFilters && e.isRoutable() {
 		e.recordDestination(e.matchRoute()) // a format may use the route and cluster
 	}
-	body := e.httpConnManager.LocalReplies.Rewrite(h, r.Body, &e.rec)
+	body := e.httpConnManager.LocalReplies.Rewrite(h, r.Body, &e.fwd.rec)
 	if h.Status != r.Status {
 		r.Status, r.GRPCStatus = h.Status, 0
 	}
@@ -123,9 +123,9 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 // writeLocalReply writes the headers, body and trailers of a local reply to the
 // client.
 func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *header.Fields) {
-	e.env.Stats.LocalReplies.Add(1)
+	e.fwd.env.Stats.LocalReplies.Add(1)
 	e.addStandardHeaders(h)
-	if c, ok := e.downstream.(http1Stream); ok && e.body.isPartiallyRead() {
+	if c, ok := e.downstream.(http1Stream); ok && e.fwd.body.isPartiallyRead() {
 		c.CloseAfterResponse()
 	}
 	end := len(text) == 0 && trailers == nil
@@ -133,7 +133,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 		return
 	}
 	if n, err := e.downstream.Write(text); err == nil {
-		e.rec.BytesSent += uint64(n)
+		e.fwd.rec.BytesSent += uint64(n)
 		if e.downstream.CloseWrite(trailers) == nil {
 			e.phase = phaseComplete
 		}
@@ -144,7 +144,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 // route to the local reply h. If a filter denied the request before it was
 // routed, addRouteResponseHeaders first looks up the route.
 func (e *exchange) addRouteResponseHeaders(h *message.Head) {
-	r := e.route
+	r := e.fwd.route
 	if !e.acceptedByAllFilters {
 		if !e.isRoutable() || e.httpConnManager.Routes == nil || !e.httpConnManager.Routes.ChangesResponses {
 			return
@@ -156,7 +156,7 @@ func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 		}
 	}
 	if r != nil {
-		r.ApplyResponse(h, e.weightedCluster, &e.rec)
+		r.ApplyResponse(h, e.weightedCluster, &e.fwd.rec)
 		e.setAttemptCount(h)
 	}
 }
@@ -201,6 +201,6 @@ type http1Stream interface {
 // failClosed rejects the request with a 500 because its configuration is
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
-	e.env.Stats.Refused.Add(1)
+	e.fwd.env.Stats.Refused.Add(1)
 	e.sendLocalReply(endReasonUnsupportedConfig.newLocalReplyWithExplanation(err.Error()))
 }

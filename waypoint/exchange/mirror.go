@@ -28,13 +28,13 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		if !m.Part.Includes(rand.Uint64()) {
 			continue
 		}
-		c := e.env.Clusters.Get(m.Cluster)
-		if c == nil || c.Config().ConfigErr != nil || e.req.Upgrade != "" {
-			e.env.Stats.MirrorsLeftOut.Add(1)
+		c := e.fwd.env.Clusters.Get(m.Cluster)
+		if c == nil || c.Config().ConfigErr != nil || e.fwd.req.Upgrade != "" {
+			e.fwd.env.Stats.MirrorsLeftOut.Add(1)
 			continue
 		}
 		head := &message.Head{}
-		head.CopyFrom(&e.req)
+		head.CopyFrom(&e.fwd.req)
 		if m.HostSuffix {
 			head.Authority += "-shadow"
 		}
@@ -44,12 +44,12 @@ func (e *exchange) startMirrors(f *route.Forward) {
 			span := e.span.Sample(*m.TraceSampled)
 			span.Inject((*traceCarrier)(head))
 		}
-		e.env.Stats.Mirrors.Add(1)
+		e.fwd.env.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.ConnPoolKeyForRequest(&e.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+		bound := c.ConnPoolKeyForRequest(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 		go sendMirror(c,
-			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.req.Authority}, bound, head,
-			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
+			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.fwd.req.Authority}, bound, head,
+			e.fwd.body.newMirrorBody(), e.fwd.body.none, e.downstream.Version())
 	}
 }
 

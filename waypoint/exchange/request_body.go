@@ -101,8 +101,8 @@ func (b *requestBody) send(upstream message.Stream) error {
 			return err
 		}
 	}
-	e.markCachedClockStale() // Write may have blocked
-	e.markRequestComplete(e.elapsed())
+	e.fwd.deadlines.markCachedClockStale() // Write may have blocked
+	e.fwd.deadlines.markRequestComplete(e.fwd.deadlines.elapsed())
 	return upstream.CloseWrite(b.trailer)
 }
 
@@ -151,7 +151,7 @@ func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, faile
 	// Otherwise the bytes are counted when the filter that took the body reads
 	// them.
 	if !b.hasReplacementBody() {
-		b.e.rec.BytesReceived += uint64(len(p))
+		b.e.fwd.rec.BytesReceived += uint64(len(p))
 	}
 	if p, failed = b.filterChunk(p, err == io.EOF, b.source()); failed != nil {
 		return nil, failed
@@ -176,7 +176,7 @@ func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
 		return
 	}
 	if b.complete {
-		b.e.markRequestComplete(time.Since(b.e.rec.Start))
+		b.e.fwd.deadlines.markRequestComplete(time.Since(b.e.fwd.rec.Start))
 	}
 	b.relay = newRelay(&b.bodyFilterChain, b.e.budget(), b.retryBufferLimit())
 	if b.errorReply.Load() != nil { // the part read earlier was invalid
@@ -193,9 +193,9 @@ func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
 // only if a reused connection turns out to be closed.
 func (b *requestBody) retryBufferLimit() int {
 	switch e := b.e; {
-	case e.req.Upgrade != "": // the response has already started
+	case e.fwd.req.Upgrade != "": // the response has already started
 		return 0
-	case e.retry.retryOn == 0 || e.retry.maxRetries == 0:
+	case e.fwd.retry.retryOn == 0 || e.fwd.retry.maxRetries == 0:
 		return smallRequestBodyMaxBytes
 	}
 	return b.e.x.BodyLimit()
@@ -209,7 +209,7 @@ func (b *requestBody) pump() {
 		// A panic in a body filter must not crash the process or make the body
 		// look complete.
 		if p := recover(); p != nil {
-			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
+			e.fwd.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
 				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
 			b.relay.fail(message.InternalError)
@@ -220,12 +220,12 @@ func (b *requestBody) pump() {
 		p, err := b.readChunk()
 		out, err := b.filterAndMirrorChunk(p.Bytes, err)
 		if len(p.Bytes) > 0 {
-			e.markStreamActivity()
+			e.fwd.deadlines.markStreamActivity()
 		}
 		p.Bytes = out
 		switch {
 		case b.complete:
-			e.markRequestComplete(time.Since(e.rec.Start))
+			e.fwd.deadlines.markRequestComplete(time.Since(e.fwd.rec.Start))
 		case err != nil:
 			// The client disconnected or violated the protocol in the middle of
 			// the body.
@@ -233,7 +233,7 @@ func (b *requestBody) pump() {
 			// A connection that closes in the middle of a request is treated
 			// like a client reset.
 			if r, ok := errors.AsType[*message.ResetError](err); ok && r.ConnLost {
-				e.onDownstreamReset(r)
+				e.fwd.deadlines.onDownstreamReset(r)
 				// No response is sent, and this is not an internal error.
 				e.downstream.Reset(message.Cancel)
 			}
@@ -278,10 +278,10 @@ func (b *requestBody) recordReadError(err error) {
 		b.errorReply.Store(new(endReasonFilterError.newLocalReplyWithExplanation(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
-		b.e.whichTimeoutExpired() == nil {
+		b.e.fwd.deadlines.whichTimeoutExpired() == nil {
 		// The reader may see the reset before the connection's OnReset callback
 		// runs.
-		b.e.onDownstreamReset(r)
+		b.e.fwd.deadlines.onDownstreamReset(r)
 	}
 }
 
@@ -326,7 +326,7 @@ func (b *requestBody) stopBackgroundCopy() {
 		c.HalfCloseAfterResponse()
 	}
 	switch {
-	case e.phase != phaseComplete && e.hasClientAborted():
+	case e.phase != phaseComplete && e.fwd.deadlines.hasClientAborted():
 		// The pump has seen the disconnect and is about to send the same reset.
 		e.downstream.Reset(message.Cancel)
 	case e.phase != phaseComplete:
@@ -345,14 +345,14 @@ func (b *requestBody) stopBackgroundCopy() {
 // from TakeBody. Afterward, goroutines started by those filters can no longer
 // access the client's stream or the request's telemetry record.
 func (b *requestBody) closeFilterOwnedBodies() {
-	b.e.rec.BytesReceived += b.detached.closeAllReaders()
+	b.e.fwd.rec.BytesReceived += b.detached.closeAllReaders()
 }
 
 // waitForUploadEnd waits up to delayedCloseTimeout for the client to finish
 // sending after the response, and reports whether it did. The wait does not
 // count toward the request's duration.
 func (b *requestBody) waitForUploadEnd() bool {
-	b.e.responseDuration = time.Since(b.e.rec.Start)
+	b.e.responseDuration = time.Since(b.e.fwd.rec.Start)
 	select {
 	case <-b.pumpDone:
 		return true

@@ -51,7 +51,7 @@ func (s *writeRecordingUpstream) Reset(message.ResetCode)         { s.WriteStrin
 // has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
+	e.fwd.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
 		streamWithFullyReceivedBody{body: strings.NewReader(body)}
 	return e
 }
@@ -62,18 +62,18 @@ func newExchangeWithBody(body string) *exchange {
 func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
 	up := &writeRecordingUpstream{}
-	if err := e.body.send(up); err != nil {
+	if err := e.fwd.body.send(up); err != nil {
 		t.Fatal(err)
 	}
-	if r := e.body.relay; r != nil {
-		<-e.body.pumpDone
+	if r := e.fwd.body.relay; r != nil {
+		<-e.fwd.body.pumpDone
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for r.replaying {
 			r.changed.Wait()
 		}
 	}
-	return abbreviateRepeatedChars(up.String()), e.body.relay != nil
+	return abbreviateRepeatedChars(up.String()), e.fwd.body.relay != nil
 }
 
 // TestSmallBodyIsSentInlineAndLargeBodyInBackground verifies how a fully
@@ -96,11 +96,11 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 			got, pumped := sendBody(t, e)
 			long := size > smallRequestBodyMaxBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
-				e.body.holdForRetry() == long {
+				e.fwd.body.holdForRetry() == long {
 				t.Errorf("%d bytes, read ahead %t: sent %s, in the background = %t, retriable = %t, want %v and %v",
-					size, readAhead, got, pumped, e.body.holdForRetry(), long, !long)
+					size, readAhead, got, pumped, e.fwd.body.holdForRetry(), long, !long)
 			}
-			if n := e.env.MemoryBudget.HeldBytes(); long && n != 0 {
+			if n := e.fwd.env.MemoryBudget.HeldBytes(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held, want 0", size, readAhead, n)
 			}
 		}
@@ -123,7 +123,7 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 // sent after a failed write.
 func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
 	up := &writeRecordingUpstream{writeErr: io.ErrClosedPipe}
-	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
+	if err := newExchangeWithBody("hello").fwd.body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
 		t.Errorf("send() = %v after %q, want ErrClosedPipe and nothing sent", err, up.String())
 	}
 }
@@ -133,9 +133,9 @@ func TestNoEndOfStreamAfterBodyWriteError(t *testing.T) {
 func TestBodyFilterErrorResetsUpstream(t *testing.T) {
 	e := newExchangeWithBody("bad")
 	e.AddBodyFilter(failingRequestBodyFilter{})
-	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.body.errorReply.Load() == nil {
+	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.fwd.body.errorReply.Load() == nil {
 		t.Errorf("upstream received %s and the reply is %v, want a reset and an error reply",
-			got, e.body.errorReply.Load())
+			got, e.fwd.body.errorReply.Load())
 	}
 }
 
@@ -154,18 +154,18 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		{size: 1 << 20, budget: 2 << 20},
 	} {
 		e := newExchangeWithBody(strings.Repeat("x", c.size))
-		e.env.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
-		e.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.req.Fields)
+		e.fwd.env.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
+		e.fwd.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.fwd.req.Fields)
 		first, _ := sendBody(t, e)
-		if got := e.body.holdForRetry(); got != c.want {
+		if got := e.fwd.body.holdForRetry(); got != c.want {
 			t.Errorf("%+v: holdForRetry() = %t, want %v", c, got, c.want)
 		} else if got {
 			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
 				t.Errorf("%+v: the retry sent %s after %s, want the whole body again", c, second, first)
 			}
 		}
-		if e.body.discard(); e.env.MemoryBudget.HeldBytes() != 0 {
-			t.Errorf("%+v: %d bytes are still held, want 0", c, e.env.MemoryBudget.HeldBytes())
+		if e.fwd.body.discard(); e.fwd.env.MemoryBudget.HeldBytes() != 0 {
+			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.env.MemoryBudget.HeldBytes())
 		}
 	}
 }

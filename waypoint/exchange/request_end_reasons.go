@@ -251,7 +251,7 @@ func upstreamResetResponseCodeDetails(when, reason string) string {
 // malformedRequestReply counts a request whose headers or body violate the
 // protocol, and returns its local reply. m is the codec's error.
 func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply {
-	e.env.Stats.Malformed.Add(1)
+	e.fwd.env.Stats.Malformed.Add(1)
 	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), ResponseCodeDetails: m.Details,
 		ResponseFlag: telemetry.FlagDownstreamProtocolError,
 		Cause:        failures.BadRequest, Reason: m.Reason}
@@ -274,7 +274,7 @@ func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply
 func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply {
 	e.getOrAllocRarelyUsedState().timeoutEndReason = k
 	r := k.localReply()
-	if k.hasFlag(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.requestDuration() > 0 {
+	if k.hasFlag(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
@@ -312,43 +312,43 @@ type upstreamAttemptFailure struct {
 //     This applies to all methods. It cannot happen in Envoy, which picks a
 //     connection and writes to it in one step.
 func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
-	s := &e.retry
+	s := &e.fwd.retry
 	switch {
 	case f.requestEndReason == endReasonRetriableResponse: // decided when the response arrived
-	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.holdForRetry():
+	case e.fwd.deadlines.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.fwd.body.holdForRetry():
 		return false
-	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.req.Method) && !s.requestNotRetriable) &&
+	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.fwd.req.Method) && !s.requestNotRetriable) &&
 		!s.disallowTransparentRetry:
 		s.disallowTransparentRetry = true
-		e.env.Stats.Retries.Add(1)
+		e.fwd.env.Stats.Retries.Add(1)
 		return true
 	case s.retryOn&f.retryOnConditions == 0 || !e.acquireRetrySlot():
 		return false
 	}
-	e.env.Stats.Retries.Add(1)
-	e.SleepUnlessAborted(s.nextBackoff(e.attemptIndex))
-	e.markCachedClockStale()
+	e.fwd.env.Stats.Retries.Add(1)
+	e.fwd.deadlines.sleep(s.nextBackoff(e.fwd.attemptIndex))
+	e.fwd.deadlines.markCachedClockStale()
 	// The timeout becomes the cause of the failure.
-	if expired := e.whichTimeoutExpired(); expired != nil {
+	if expired := e.fwd.deadlines.whichTimeoutExpired(); expired != nil {
 		f.requestEndReason = expired
 		return false
 	}
-	return !e.hasClientAborted() && e.body.errorReply.Load() == nil
+	return !e.fwd.deadlines.hasClientAborted() && e.fwd.body.errorReply.Load() == nil
 }
 
 // acquireRetrySlot reports whether the retry policy's limit and the cluster's
 // circuit breaker allow another retry. If so, it takes a circuit breaker slot,
 // which proxyWithRetries releases when that attempt ends.
 func (e *exchange) acquireRetrySlot() bool {
-	s := &e.retry
+	s := &e.fwd.retry
 	switch {
-	case e.attemptIndex < s.maxRetries && e.cluster.TryBeginRetry():
+	case e.fwd.attemptIndex < s.maxRetries && e.fwd.cluster.TryBeginRetry():
 		s.holdsRetrySlot = true
 		return true
-	case e.attemptIndex < s.maxRetries:
-		e.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
+	case e.fwd.attemptIndex < s.maxRetries:
+		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
 	case s.maxRetries > 0:
-		e.rec.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
 	}
 	return false
 }
@@ -357,8 +357,8 @@ func (e *exchange) acquireRetrySlot() bool {
 // upstream response h. If it returns true, the retry has already been counted
 // against the cluster's circuit breaker.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
-	s := &e.retry
-	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.holdForRetry()) &&
+	s := &e.fwd.retry
+	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.fwd.attemptIndex >= s.maxRetries || e.fwd.body.holdForRetry()) &&
 		e.acquireRetrySlot()
 }
 
@@ -406,17 +406,17 @@ func isIdempotent(method string) bool {
 // replyWithFailure sends the local reply for f, the failure of the last
 // attempt.
 func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
-	if e.hasClientAborted() {
+	if e.fwd.deadlines.hasClientAborted() {
 		return // recorded by finish
 	}
-	if r := e.body.errorReply.Load(); r != nil { // the client's fault, not the endpoint's
+	if r := e.fwd.body.errorReply.Load(); r != nil { // the client's fault, not the endpoint's
 		e.sendLocalReply(*r)
 		return
 	}
 	t := e.getOrAllocRarelyUsedState()
 	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.trippedCircuitBreakerName
 	// Two in a row are not a race.
-	t.reusedConnection = f.reusedConnWasClosed && !e.retry.disallowTransparentRetry
+	t.reusedConnection = f.reusedConnWasClosed && !e.fwd.retry.disallowTransparentRetry
 	var r filter.Reply
 	switch {
 	case f.requestEndReason == endReasonConfigChanged:
@@ -425,14 +425,14 @@ func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
 	case f.hasFlag(reasonIsTimeout):
 		r = e.recordTimeoutAndBuildReply(f.requestEndReason)
 	case f.responseCodeDetails == "{}":
-		r = f.localReplyForUpstreamReset(f.transportFailureReason, e.attemptIndex > 0)
+		r = f.localReplyForUpstreamReset(f.transportFailureReason, e.fwd.attemptIndex > 0)
 	default:
 		r = f.localReply()
 	}
 	if f.requestEndReason == endReasonConnPoolOverflow {
 		r.Headers = []string{"x-envoy-overloaded", "true"}
 	}
-	e.rec.UpstreamTransportFailureReason = f.transportFailureReason
+	e.fwd.rec.UpstreamTransportFailureReason = f.transportFailureReason
 	e.sendLocalReply(r)
 }
 
@@ -440,7 +440,7 @@ func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
 // cause and resets both streams, so that the client can detect that the
 // response is incomplete.
 func (e *exchange) abortResponse(err error) {
-	if e.hasClientAborted() {
+	if e.fwd.deadlines.hasClientAborted() {
 		// A client that requested "Connection: close" disconnects as soon as it
 		// has the last byte, possibly before the proxy has seen the end of the
 		// body. Such a response is complete.
@@ -449,7 +449,7 @@ func (e *exchange) abortResponse(err error) {
 		}
 		return
 	}
-	switch reason := e.classifyStreamError(err).requestEndReason; {
+	switch reason := e.fwd.classifyStreamError(err).requestEndReason; {
 	case reason == endReasonConfigChanged:
 		e.recordEndedByConfigChange()
 	case !reason.hasFlag(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
@@ -461,12 +461,12 @@ func (e *exchange) abortResponse(err error) {
 		if reason.hasFlag(reasonIsTimeout) {
 			t.cause, t.timeoutEndReason = reason.cause, reason
 		}
-		if reason == endReasonConnTerminated && e.lease.Stream.Version() != message.HTTP2 {
+		if reason == endReasonConnTerminated && e.fwd.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
 		e.recordFlagAndDetails(reason.responseFlag, reason.formatMidResponseResetDetails())
 	}
-	e.lease.Stream.Reset(message.Cancel)
+	e.fwd.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
 }
 
@@ -491,9 +491,9 @@ func (e *exchange) recordBodyFilterError(err error) {
 // recordDownstreamReset records that the client reset the request or
 // disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
-	e.env.Stats.DownstreamReset.Add(1)
+	e.fwd.env.Stats.DownstreamReset.Add(1)
 	k := endReasonClientDisconnected
-	if reason := e.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
+	if reason := e.fwd.deadlines.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
 		!reason.ConnLost {
 		k = endReasonClientReset
 	}
@@ -503,8 +503,8 @@ func (e *exchange) recordDownstreamReset() {
 // recordFlagAndDetails adds the response flag to the telemetry record, and sets
 // the response code details unless the argument details is empty.
 func (e *exchange) recordFlagAndDetails(flag telemetry.Flag, details string) {
-	e.rec.Flags.Set(flag)
+	e.fwd.rec.Flags.Set(flag)
 	if details != "" {
-		e.rec.ResponseCodeDetails = details
+		e.fwd.rec.ResponseCodeDetails = details
 	}
 }

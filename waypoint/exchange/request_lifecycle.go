@@ -25,10 +25,10 @@ type exchange struct {
 
 	// The remaining fields keep buffers or locks from one request to the next,
 	// so release resets each of them separately.
-	*recheckState
+	recheck         *recheckState
 	responseFilters *bodyFilterChain // nil until a filter uses a response body
-	attempt
-	x filter.Exchange
+	fwd             attempt
+	x               filter.Exchange
 
 	onReset    func(*message.ResetError)
 	connCopy   filter.Conn // see ServeStream
@@ -115,9 +115,9 @@ func (e *exchange) releaseFilterResources() {
 }
 
 func newExchange() *exchange {
-	e := &exchange{recheckState: new(recheckState)}
-	e.onReset = e.onDownstreamReset
-	e.x.Callbacks, e.body.e = e, e
+	e := &exchange{recheck: new(recheckState)}
+	e.onReset = e.fwd.deadlines.onDownstreamReset
+	e.x.Callbacks, e.fwd.body.e = e, e
 	return e
 }
 
@@ -132,10 +132,10 @@ func (env *HTTPProxy) serveRequest(
 ) {
 	e := env.exchangePool.get()
 	if e.x.Conn = conn; shared {
-		e.connCopy, e.downstreamConnBeforeCopy = *conn, conn
+		e.connCopy, e.recheck.downstreamConnBeforeCopy = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
-	e.env, e.downstream, e.chain, e.httpConnManager, e.chainResolver = env, down, chain, chain.HTTP, chains
+	e.fwd.env, e.downstream, e.chain, e.httpConnManager, e.recheck.chainResolver = env, down, chain, chain.HTTP, chains
 	handler := e.run()
 	// A tunnel may stay open for hours, and must not hold on to its exchange.
 	e.release()
@@ -147,22 +147,22 @@ func (env *HTTPProxy) serveRequest(
 // run processes the request, from reading its headers to logging its telemetry
 // record. If the request opened a tunnel, run returns the tunnel's handler.
 func (e *exchange) run() (handler ConnectTunnelHandler) {
-	end, err := readHeadWithTimeout(e.downstream, &e.req, e.httpConnManager.RequestHeadersTimeout)
+	end, err := readHeadWithTimeout(e.downstream, &e.fwd.req, e.httpConnManager.RequestHeadersTimeout)
 	if err != nil && !errors.Is(err, errHeadersTimeout) && message.AsMalformed(err) == nil {
 		return nil // the client sent no request
 	}
-	e.env.Stats.Requests.Add(1)
-	active := e.env.Stats.Active.Add(1)
+	e.fwd.env.Stats.Requests.Add(1)
+	active := e.fwd.env.Stats.Active.Add(1)
 	e.initRequest(end)
-	defer e.env.Stats.Active.Add(-1)
+	defer e.fwd.env.Stats.Active.Add(-1)
 	e.downstream.OnReset(e.onReset)
-	e.startStreamTimers(e.httpConnManager, end)
-	defer e.deadlines.stopStreamTimers()
+	e.fwd.deadlines.startStreamTimers(e.httpConnManager, end)
+	defer e.fwd.deadlines.stopStreamTimers()
 	if errors.Is(err, errHeadersTimeout) {
 		e.sendLocalReply(endReasonRequestHeadersTimeout.localReply())
 	} else if err != nil {
 		e.sendLocalReply(e.malformedRequestReply(message.AsMalformed(err)))
-	} else if !e.env.RequestMemoryLimiter.AdmitIfMemoryAvailable(active, e.x.Conn.RemoteAddr) {
+	} else if !e.fwd.env.RequestMemoryLimiter.AdmitIfMemoryAvailable(active, e.x.Conn.RemoteAddr) {
 		e.rejectForLowMemory()
 	} else if e.prepareRequest() && e.runRequestFilters() {
 		handler = e.forwardRequest()
@@ -175,16 +175,16 @@ func (e *exchange) run() (handler ConnectTunnelHandler) {
 // request has no body.
 func (e *exchange) initRequest(end bool) {
 	e.requestHasNoBody = end
-	e.isGRPC = message.IsGRPC(e.req.Fields.Value(header.ContentType))
-	e.isHEAD = e.req.Method == http.MethodHead
+	e.isGRPC = message.IsGRPC(e.fwd.req.Fields.Value(header.ContentType))
+	e.isHEAD = e.fwd.req.Method == http.MethodHead
 
-	e.start = time.Now()
+	e.fwd.deadlines.start = time.Now()
 	e.initTelemetryRecord()
 	if e.httpConnManager.Routes != nil {
 		e.x.IgnorePathParameters = e.httpConnManager.Routes.IgnorePathParameters
 	}
-	e.x.Request, e.x.Response, e.x.Record = &e.req, nil, &e.rec
-	e.body.none = end
+	e.x.Request, e.x.Response, e.x.Record = &e.fwd.req, nil, &e.fwd.rec
+	e.fwd.body.none = end
 }
 
 // runRequestFilters runs the chain's filters on the request headers. It returns
@@ -195,8 +195,8 @@ func (e *exchange) runRequestFilters() bool {
 		return false
 	}
 	// Filters may block, and the clock is not read until they have all run.
-	e.markCachedClockStale()
-	e.requestSnapshots.Save(&e.x)
+	e.fwd.deadlines.markCachedClockStale()
+	e.recheck.requestSnapshots.Save(&e.x)
 	for i := range e.httpConnManager.Filters {
 		f := &e.httpConnManager.Filters[i]
 		e.filtersRunCount = i + 1
@@ -209,19 +209,19 @@ func (e *exchange) runRequestFilters() bool {
 			return false
 		}
 		if f.IsRecheckStage {
-			e.requestSnapshots.Save(&e.x)
+			e.recheck.requestSnapshots.Save(&e.x)
 		}
 	}
-	if !e.body.none {
+	if !e.fwd.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.body.recordReadError(e.body.applyNewFiltersToBuffer()); e.body.errorReply.Load() != nil {
+		if e.fwd.body.recordReadError(e.fwd.body.applyNewFiltersToBuffer()); e.fwd.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
 	}
 	// The client may have disconnected while a filter was blocked.
-	return !e.hasClientAborted()
+	return !e.fwd.deadlines.hasClientAborted()
 }
 
 // abandonRequest ends a request after a filter has returned [filter.Abandon],
@@ -230,14 +230,14 @@ func (e *exchange) runRequestFilters() bool {
 // sends the corresponding local reply. If the client has disconnected, it sends
 // nothing.
 func (e *exchange) abandonRequest() {
-	if e.hasClientAborted() {
+	if e.fwd.deadlines.hasClientAborted() {
 		return
 	}
-	if r := e.body.errorReply.Load(); r != nil {
+	if r := e.fwd.body.errorReply.Load(); r != nil {
 		e.sendLocalReply(*r)
 		return
 	}
-	if expired := e.whichTimeoutExpired(); expired.hasFlag(reasonIsStreamTimeout) {
+	if expired := e.fwd.deadlines.whichTimeoutExpired(); expired.hasFlag(reasonIsStreamTimeout) {
 		e.sendLocalReply(e.recordTimeoutAndBuildReply(expired))
 		return
 	}
@@ -297,17 +297,17 @@ func (e *exchange) isRoutable() bool { return e.filtersRunCount > 0 || e.routed 
 // refer to e: the timers have been stopped, the goroutine that copies the
 // request body has exited, and release unregisters the reset callback.
 func (e *exchange) release() {
-	env := e.env
+	env := e.fwd.env
 	e.releaseFilterResources()
 	e.downstream.OnReset(nil)
 
-	e.attempt.release()
-	e.recheckState.reset()
+	e.fwd.release()
+	e.recheck.reset()
 	if e.responseFilters != nil {
 		e.responseFilters.release()
 	}
 	if e.x.Conn == &e.connCopy {
-		e.connCopy, e.downstreamConnBeforeCopy = filter.Conn{}, nil
+		e.connCopy, e.recheck.downstreamConnBeforeCopy = filter.Conn{}, nil
 	}
 	e.x.Reset()
 	e.requestState = requestState{}

@@ -42,7 +42,7 @@ func (e *exchange) prepareRequest() bool {
 // send100Continue sends 100 Continue if the client expects it. It removes the
 // Expect header, so that the backend does not send a second one.
 func (e *exchange) send100Continue() {
-	h := &e.req
+	h := &e.fwd.req
 	if !strings.EqualFold(h.Fields.Value(header.Expect), "100-continue") {
 		return
 	}
@@ -57,7 +57,7 @@ func (e *exchange) send100Continue() {
 // connection manager is configured to. A CONNECT request is left unchanged,
 // because its port is part of the destination.
 func (e *exchange) normalizeHost() {
-	h := &e.req
+	h := &e.fwd.req
 	if !e.httpConnManager.StripAnyPort && !e.httpConnManager.StripMatchingPort && !e.httpConnManager.StripHostDot ||
 		h.Method == http.MethodConnect {
 		return
@@ -81,7 +81,7 @@ func (e *exchange) normalizeHost() {
 // checkAuthorityAndPath normalizes the authority and validates the authority
 // and path. It returns false if it has rejected the request.
 func (e *exchange) checkAuthorityAndPath() bool {
-	h := &e.req
+	h := &e.fwd.req
 	e.normalizeHost()
 	switch {
 	case h.Authority == "":
@@ -104,8 +104,8 @@ func (e *exchange) checkAuthorityAndPath() bool {
 // checkUpgrade rejects an upgrade that neither the connection manager nor the
 // route allows, and then returns false. CONNECT counts as an upgrade.
 func (e *exchange) checkUpgrade() bool {
-	token := e.req.Upgrade
-	if e.req.Method == http.MethodConnect {
+	token := e.fwd.req.Upgrade
+	if e.fwd.req.Method == http.MethodConnect {
 		token = "connect"
 	}
 	if token == "" {
@@ -126,10 +126,10 @@ func (e *exchange) checkUpgrade() bool {
 // routeForbidsUpgrade reports whether the route f disables the requested
 // upgrade, which overrides the connection manager.
 func (e *exchange) routeForbidsUpgrade(f *route.Forward) bool {
-	if e.req.Upgrade == "" {
+	if e.fwd.req.Upgrade == "" {
 		return false
 	}
-	allowed, listed := f.Upgrades[strings.ToLower(e.req.Upgrade)]
+	allowed, listed := f.Upgrades[strings.ToLower(e.fwd.req.Upgrade)]
 	return listed && !allowed
 }
 
@@ -137,7 +137,7 @@ func (e *exchange) routeForbidsUpgrade(f *route.Forward) bool {
 // interpret differently, and applies the connection manager's path
 // normalization. It returns false if it has rejected or redirected the request.
 func (e *exchange) normalizePath() bool {
-	h := &e.req
+	h := &e.fwd.req
 	if h.Path == "" {
 		return true
 	}
@@ -204,7 +204,7 @@ var headersIdentifyingCaller = [...]string{"x-envoy-downstream-service-cluster",
 // sanitizeHeaders removes the headers that a client must not set, and sets
 // x-forwarded-proto, x-forwarded-port and the scheme.
 func (e *exchange) sanitizeHeaders() {
-	h := &e.req
+	h := &e.fwd.req
 	if e.httpConnManager.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
 		e.spanNameFromGateway = h.Fields.Value(header.XEnvoyDecoratorOperation)
 	}
@@ -229,10 +229,10 @@ func (e *exchange) sanitizeHeaders() {
 	atEdge := e.httpConnManager.UseRemoteAddress && e.httpConnManager.XFFTrustedHops == 0
 	switch {
 	case !h.Fields.HasAny(gatewayHeaders):
-	case atEdge || !e.env.IdentitiesTrustedForXFF.Matches(e.rec.PeerPrincipal):
+	case atEdge || !e.fwd.env.IdentitiesTrustedForXFF.Matches(e.fwd.rec.PeerPrincipal):
 		h.Fields.DelFunc(func(f *header.Field) bool { return gatewayHeaders.Has(f.WellKnownID) })
 	case h.Fields.Has(header.XEnvoyOriginalPath):
-		e.rec.OriginalPathFromClient = true
+		e.fwd.rec.OriginalPathFromClient = true
 	}
 	if !h.Fields.Has(header.XForwardedProto) || atEdge {
 		h.Fields.Set(header.XForwardedProto, scheme)
@@ -270,7 +270,7 @@ func (e *exchange) forwardsClientCertHeader() bool {
 // assignRequestID sets x-request-id if necessary, stores it in the telemetry
 // record, and starts the request's span.
 func (e *exchange) assignRequestID() {
-	h := &e.req
+	h := &e.fwd.req
 	if h.Method == http.MethodConnect && h.Upgrade == "" && e.httpConnManager.Tracer == nil {
 		// The CONNECT request is not forwarded, so an ID would be unused.
 		return
@@ -278,12 +278,12 @@ func (e *exchange) assignRequestID() {
 	// The client is outside the mesh.
 	replace := e.httpConnManager.UseRemoteAddress && !e.httpConnManager.PreserveRequestID
 	if e.httpConnManager.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
-		h.Fields.Set(header.XRequestID, e.env.NewRequestID())
+		h.Fields.Set(header.XRequestID, e.fwd.env.NewRequestID())
 	}
 	if e.httpConnManager.Tracer != nil {
 		e.startSpan()
 	}
-	e.rec.RequestID = h.Fields.Value(header.XRequestID)
+	e.fwd.rec.RequestID = h.Fields.Value(header.XRequestID)
 }
 
 // resolveClientAddress determines the client's IP address and stores it in
@@ -306,11 +306,11 @@ func (e *exchange) assignRequestID() {
 // the address in a header. An address supplied by any other client is visible
 // only to DENY policies.
 func (e *exchange) resolveClientAddress() bool {
-	if e.req.Method == http.MethodConnect {
+	if e.fwd.req.Method == http.MethodConnect {
 		return true
 	}
-	r, fields, hops := &e.rec, &e.req.Fields, int(e.httpConnManager.XFFTrustedHops)
-	trusted := e.env.IdentitiesTrustedForXFF.Matches(r.PeerPrincipal)
+	r, fields, hops := &e.fwd.rec, &e.fwd.req.Fields, int(e.httpConnManager.XFFTrustedHops)
+	trusted := e.fwd.env.IdentitiesTrustedForXFF.Matches(r.PeerPrincipal)
 	if !trusted {
 		fields.Del(header.XEnvoyExternalAddress)
 	}
@@ -342,12 +342,12 @@ func (e *exchange) resolveClientAddress() bool {
 // setForwardedHeaders passes the client's address to the backend in
 // x-forwarded-for and x-envoy-external-address, as an edge proxy does.
 func (e *exchange) setForwardedHeaders() {
-	fields := &e.req.Fields
+	fields := &e.fwd.req.Fields
 	if !e.httpConnManager.SkipXFFAppend {
 		e.appendPeerToXFF()
 	}
-	client := e.rec.DownstreamRemote.Addr()
-	if !e.rec.DownstreamDirectRemote.IsValid() {
+	client := e.fwd.rec.DownstreamRemote.Addr()
+	if !e.fwd.rec.DownstreamDirectRemote.IsValid() {
 		client = client.Unmap()
 	}
 	if client.IsValid() {

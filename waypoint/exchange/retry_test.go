@@ -58,7 +58,7 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 		},
 	} {
 		e := &exchange{}
-		e.env, e.body.none, e.req.Method = &HTTPProxy{}, true, c.method
+		e.fwd.env, e.fwd.body.none, e.fwd.req.Method = &HTTPProxy{}, true, c.method
 		if got := e.waitForRetry(&c.f); got != c.want {
 			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}
@@ -163,16 +163,16 @@ func TestEffectiveTimeouts(t *testing.T) {
 		},
 	} {
 		e := &exchange{}
-		e.rec.GRPC = c.grpc
+		e.fwd.rec.GRPC = c.grpc
 		for i := 0; i < len(c.headers); i += 2 {
-			e.req.Fields.Append(c.headers[i], c.headers[i+1])
+			e.fwd.req.Fields.Append(c.headers[i], c.headers[i+1])
 		}
 		total, perTry := e.effectiveTimeouts(&c.f)
 		if total != c.total || perTry != c.perTry {
 			t.Errorf("%s: effectiveTimeouts() = %v %v, want %v %v", c.name, total, perTry, c.total, c.perTry)
 		}
 		for _, name := range []string{"x-envoy-upstream-rq-timeout-ms", "x-envoy-upstream-rq-per-try-timeout-ms"} {
-			if _, ok := e.req.Get(name); ok {
+			if _, ok := e.fwd.req.Get(name); ok {
 				t.Errorf("%s: header %s was forwarded, want it removed", c.name, name)
 			}
 		}
@@ -209,8 +209,8 @@ func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 		{"2562047H", 0, 2562047 * time.Hour}, {"2562048H", 0, math.MaxInt64},
 	} {
 		e := &exchange{}
-		e.rec.GRPC = true
-		e.req.Fields.Append("grpc-timeout", c.header)
+		e.fwd.rec.GRPC = true
+		e.fwd.req.Fields.Append("grpc-timeout", c.header)
 		if got, _ := e.effectiveTimeouts(&route.Forward{Timeout: time.Second, UseGRPCTimeout: true,
 			MaxGRPCTimeout: c.maxTimeout}); got != c.want {
 			t.Errorf("%q, up to %v: %v, want %v", c.header, c.maxTimeout, got, c.want)
@@ -223,9 +223,9 @@ func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	for text, want := range map[string]time.Duration{"2147483647": math.MaxInt32 * time.Millisecond, "2147483648": 0} {
 		e := &exchange{}
-		e.req.Fields.Append("x-envoy-upstream-rq-timeout-ms", text)
+		e.fwd.req.Fields.Append("x-envoy-upstream-rq-timeout-ms", text)
 		total, _ := e.effectiveTimeouts(&route.Forward{})
-		e.req.Fields.Append("x-envoy-upstream-rq-per-try-timeout-ms", text)
+		e.fwd.req.Fields.Append("x-envoy-upstream-rq-per-try-timeout-ms", text)
 		if _, perTry := e.effectiveTimeouts(&route.Forward{}); total != want || perTry != want {
 			t.Errorf("%s: total and per-try timeout = %v, %v, want %v for both", text, total, perTry, want)
 		}
@@ -243,15 +243,15 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 // x-envoy-max-retries configure retries and are not forwarded.
 func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e := &exchange{}
-	e.req.Fields.Append("x-envoy-retry-on", "5xx")
-	e.req.Fields.Append("x-envoy-max-retries", "4")
-	s := &e.retry
-	if s.loadPolicy(nil, &e.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 || e.req.Fields.Len() != 0 {
+	e.fwd.req.Fields.Append("x-envoy-retry-on", "5xx")
+	e.fwd.req.Fields.Append("x-envoy-max-retries", "4")
+	s := &e.fwd.retry
+	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 || e.fwd.req.Fields.Len() != 0 {
 		t.Errorf("retry state = %+v with headers %v, want 4 retries on 5xx and the headers removed",
-			s, e.req.Fields.All())
+			s, e.fwd.req.Fields.All())
 	}
 	s.release()
-	if s.loadPolicy(nil, &e.req.Fields); s.retryOn != 0 || s.maxRetries > 0 {
+	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn != 0 || s.maxRetries > 0 {
 		t.Error("retries are enabled without a policy or headers, want none")
 	}
 }
@@ -318,8 +318,8 @@ func TestClassifySendError(t *testing.T) {
 		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
-			a.downstreamReset.Store(&message.ResetError{})
+		if a.lease.Stream, a.deadlines.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
+			a.deadlines.downstreamReset.Store(&message.ResetError{})
 		}
 		got := ""
 		if f := a.classifySendError(c.err); f != nil {

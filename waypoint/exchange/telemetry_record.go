@@ -22,18 +22,18 @@ import (
 func (e *exchange) initTelemetryRecord() {
 	// Assign the fields individually, because release has cleared the Record
 	// and it is too large to copy.
-	r, conn := &e.rec, e.x.Conn
-	r.Start = e.start
+	r, conn := &e.fwd.rec, e.x.Conn
+	r.Start = e.fwd.deadlines.start
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.isGRPC
-	r.RequestHeaders = (*telemetryHeaderView)(&e.req)
+	r.RequestHeaders = (*telemetryHeaderView)(&e.fwd.req)
 	conn.FillTelemetryRecord(r)
 	r.FilterChain = e.chain.Name
 	r.Wanted = e.httpConnManager.LogDetails
 	conn.RecordTunnelStart(r)
 	r.Metadata = (*accessLogMetadata)(e)
 	r.FilterState = (*accessLogFilterState)(e)
-	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.req, e.downstream.Version())
+	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.fwd.req, e.downstream.Version())
 	if e.requestHasNoBody {
 		r.Timing.DownstreamLastRx = telemetry.At(0)
 	}
@@ -43,12 +43,12 @@ func (e *exchange) initTelemetryRecord() {
 // their arrival time in the telemetry record. arrivalTime is measured from the
 // start of the request. The argument end is true if the response has no body.
 func (e *exchange) recordResponseHeaders(h *message.Head, arrivalTime time.Duration, end bool) {
-	r := &e.rec
+	r := &e.fwd.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(arrivalTime)
 	if end {
 		r.Timing.UpstreamLastRx = r.Timing.UpstreamFirstRx
 	}
-	wire, head := receivedHeaderSize(h, e.lease.Stream.Version())
+	wire, head := receivedHeaderSize(h, e.fwd.lease.Stream.Version())
 	r.UpstreamWireBytesReceived += wire
 	r.UpstreamHeaderBytesReceived += head
 }
@@ -56,21 +56,21 @@ func (e *exchange) recordResponseHeaders(h *message.Head, arrivalTime time.Durat
 // recordResponseEnd records that the whole upstream response has arrived, along
 // with its trailers. trailer may be nil.
 func (e *exchange) recordResponseEnd(trailer *header.Fields) {
-	e.rec.Timing.UpstreamLastRx = telemetry.At(e.elapsed())
+	e.fwd.rec.Timing.UpstreamLastRx = telemetry.At(e.fwd.deadlines.elapsed())
 	if trailer == nil {
 		return
 	}
 	e.recordGRPCStatus(trailer)
 	if !e.gotORCAReportInHeaders {
-		e.lease.Host.RecordLoadReport(trailer)
+		e.fwd.lease.Host.RecordLoadReport(trailer)
 	}
-	e.rec.UpstreamHeaderBytesReceived += headerNamesAndValuesSize(trailer)
+	e.fwd.rec.UpstreamHeaderBytesReceived += headerNamesAndValuesSize(trailer)
 }
 
 // recordGRPCStatus records the status of a gRPC response from f, which holds
 // its headers or its trailers.
 func (e *exchange) recordGRPCStatus(f *header.Fields) {
-	if !e.rec.GRPC || !f.Has(header.GRPCStatus) {
+	if !e.fwd.rec.GRPC || !f.Has(header.GRPCStatus) {
 		return
 	}
 	status := f.Value(header.GRPCStatus)
@@ -81,11 +81,11 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	}
 	code, err := strconv.ParseUint(status, 10, 30)
 	if err != nil {
-		e.rec.GRPCStatus = telemetry.MalformedGRPC
+		e.fwd.rec.GRPCStatus = telemetry.MalformedGRPC
 		return
 	}
-	e.rec.GRPCStatus = telemetry.GRPC(uint32(code))
-	e.rec.GRPCMessage = f.Value(header.GRPCMessage)
+	e.fwd.rec.GRPCStatus = telemetry.GRPC(uint32(code))
+	e.fwd.rec.GRPCMessage = f.Value(header.GRPCMessage)
 }
 
 // emitTelemetry reports a finished request. It fills in the last fields of the
@@ -93,14 +93,14 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 // at the end of a request, such as istio.stats, and to the access logs, route
 // metrics, tap and trace span.
 func (e *exchange) emitTelemetry() {
-	r := &e.rec
-	if e.body.detached != nil {
-		e.body.closeFilterOwnedBodies()
+	r := &e.fwd.rec
+	if e.fwd.body.detached != nil {
+		e.fwd.body.closeFilterOwnedBodies()
 	}
-	if e.hasClientAborted() && e.phase != phaseComplete {
+	if e.fwd.deadlines.hasClientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
 	}
-	if !e.acceptedByAllFilters && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
+	if !e.acceptedByAllFilters && (r.ResponseCode != 0 || e.fwd.deadlines.hasClientAborted()) && e.chain.ConfigErr == nil {
 		// A filter replied, or the client disconnected before the filters
 		// finished. Envoy has routed the request by then, so its records of
 		// denied requests include the route, cluster and service.
@@ -113,7 +113,7 @@ func (e *exchange) emitTelemetry() {
 	}
 	// The body is forwarded immediately, so it ends at the same time downstream
 	// and upstream.
-	if sent := e.requestDuration(); sent > 0 {
+	if sent := e.fwd.deadlines.requestDuration(); sent > 0 {
 		if r.Timing.UpstreamFirstTx != 0 { // otherwise nothing was sent upstream
 			r.Timing.UpstreamLastTx = telemetry.At(sent)
 		}
@@ -122,16 +122,16 @@ func (e *exchange) emitTelemetry() {
 		}
 	}
 	if r.UpstreamWireBytesSent > 0 {
-		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.body.sizeDelta)
+		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.fwd.body.sizeDelta)
 	}
-	r.Method, r.Scheme, r.Authority, r.Path = e.req.Method, e.req.Scheme, e.req.Authority, e.req.Path
+	r.Method, r.Scheme, r.Authority, r.Path = e.fwd.req.Method, e.fwd.req.Scheme, e.fwd.req.Authority, e.fwd.req.Path
 	r.WireBytesReceived += r.BytesReceived
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
 		e.diagnoseFailure()
 	} else if diagnosis.IsApplicationError(r) {
-		e.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
-			TelemetryRecord: r, Route: e.route, Cluster: e.cluster,
+		e.fwd.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
+			TelemetryRecord: r, Route: e.fwd.route, Cluster: e.fwd.cluster,
 		})
 	}
 	// Call every Finisher, because a filter such as istio.stats also counts
@@ -142,22 +142,22 @@ func (e *exchange) emitTelemetry() {
 		}
 	}
 	if r.Tolerated != nil || r.Denied() {
-		e.env.FailureLog.Finish(r)
+		e.fwd.env.FailureLog.Finish(r)
 	}
 	for _, l := range e.httpConnManager.AccessLogs {
 		l.Log(r)
 	}
 	if r.Method != http.MethodConnect {
-		e.env.TrafficHistory.Observe(&e.chain.History, r)
-		if e.env.RouteMetrics.On() {
-			e.env.RouteMetrics.Observe(r)
+		e.fwd.env.TrafficHistory.Observe(&e.chain.History, r)
+		if e.fwd.env.RouteMetrics.On() {
+			e.fwd.env.RouteMetrics.Observe(r)
 		}
-		e.env.Tap.Observe(r)
+		e.fwd.env.Tap.Observe(r)
 	}
 	if e.span.Sampled() {
 		operation := e.spanNameFromGateway
-		if operation == "" && e.route != nil {
-			operation = e.route.Operation
+		if operation == "" && e.fwd.route != nil {
+			operation = e.fwd.route.Operation
 		}
 		e.span.Finish(r, operation)
 	}
@@ -232,7 +232,7 @@ func headerNamesAndValuesSize(f *header.Fields) uint64 {
 // diagnosed.
 func (e *exchange) hasFailed() bool {
 	return e.optionalState != nil && e.optionalState.status != 0 || e.phase != phaseComplete ||
-		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
+		e.fwd.rec.ResponseCode >= http.StatusInternalServerError || e.fwd.rec.GRPCStatus > 1
 }
 
 // accessLogMetadata exposes an exchange's metadata to the %METADATA(...)% and
@@ -245,20 +245,20 @@ func (m *accessLogMetadata) Lookup(source telemetry.MetadataSource, namespace st
 	case telemetry.MetadataRequest:
 		return m.x.Metadata.Get(namespace, path...)
 	case telemetry.MetadataRoute:
-		if m.route != nil {
-			from = m.route.Metadata
+		if m.fwd.route != nil {
+			from = m.fwd.route.Metadata
 		}
 	case telemetry.MetadataVirtualHost:
-		if m.route != nil && m.route.VirtualHost != nil {
-			from = m.route.VirtualHost.Metadata
+		if m.fwd.route != nil && m.fwd.route.VirtualHost != nil {
+			from = m.fwd.route.VirtualHost.Metadata
 		}
 	case telemetry.MetadataCluster:
-		if m.cluster != nil {
-			from = m.cluster.Config().Metadata
+		if m.fwd.cluster != nil {
+			from = m.fwd.cluster.Config().Metadata
 		}
 	case telemetry.MetadataUpstreamHost:
-		if m.lease.Host != nil {
-			from = m.lease.Host.Endpoint().Metadata
+		if m.fwd.lease.Host != nil {
+			from = m.fwd.lease.Host.Endpoint().Metadata
 		}
 	}
 	s := from.GetFilterMetadata()[namespace]
@@ -338,24 +338,24 @@ var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTr
 // starts the span.
 func (e *exchange) startSpan() {
 	t := e.httpConnManager.Tracer
-	id := e.req.Fields.Value(header.XRequestID)
+	id := e.fwd.req.Fields.Value(header.XRequestID)
 	// This stays nil if the request has no tracing headers, which saves ten
 	// separate lookups.
 	var incoming telemetry.Headers
-	if e.req.Fields.HasAny(tracingHeaderSet) {
-		incoming = (*traceCarrier)(&e.req)
+	if e.fwd.req.Fields.HasAny(tracingHeaderSet) {
+		incoming = (*traceCarrier)(&e.fwd.req)
 	}
 	marked, reason := t.Decide(incoming, id)
 	if marked != id && id != "" {
-		e.req.Fields.Set(header.XRequestID, marked)
+		e.fwd.req.Fields.Set(header.XRequestID, marked)
 	}
 	e.span = t.Start(incoming, reason)
-	e.rec.TraceID, e.rec.SpanID = e.span.TraceID(), e.span.SpanID()
+	e.fwd.rec.TraceID, e.fwd.rec.SpanID = e.span.TraceID(), e.span.SpanID()
 	if e.span.Sampled() {
-		e.rec.Sampled = true
+		e.fwd.rec.Sampled = true
 		// WantReasons is omitted, because at 1% sampling it would add 3% to the
 		// total cost.
-		e.rec.Wanted |= telemetry.WantPolicyTime
+		e.fwd.rec.Wanted |= telemetry.WantPolicyTime
 	}
 }
 

@@ -22,9 +22,9 @@ import (
 // decides whether to retry.
 type attempt struct {
 	attemptState
-	retry retryState
-	deadlines
-	body requestBody
+	retry     retryState
+	deadlines deadlines
+	body      requestBody
 
 	req  message.Head
 	resp message.Head
@@ -112,19 +112,19 @@ func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 // clusters that use the downstream protocol.
 func (a *attempt) connect(host *cluster.Host, version message.Version) *upstreamAttemptFailure {
 	timing := &a.rec.Timing
-	timing.PoolWait = telemetry.At(a.elapsed())
+	timing.PoolWait = telemetry.At(a.deadlines.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
 	if a.lease, ok = host.TryAcquireStream(version, a.connPoolKey); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
-			if a.whichTimeoutExpired() == endReasonRouteTimeout {
+			if a.deadlines.whichTimeoutExpired() == endReasonRouteTimeout {
 				// The handshake may take longer than any request can wait.
 				host.Preconnect(version, a.connPoolKey)
 			}
 			return a.classifyDialError(host, err)
 		}
-		timing.PoolReady = telemetry.At(a.elapsed())
+		timing.PoolReady = telemetry.At(a.deadlines.elapsed())
 		if a.lease.IsNewConn {
 			timing.ConnectStart, timing.ConnectEnd = timing.PoolWait, timing.PoolReady
 			if a.lease.ConnTelemetry.TLS != nil {
@@ -144,14 +144,14 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *upstream
 // dial waits for a connection to host. A client reset or a timeout cancels the
 // wait.
 func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.ReservedUpstreamStream, error) {
-	defer a.markCachedClockStale()
+	defer a.deadlines.markCachedClockStale()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if !a.OnAbort(cancel) {
+	if !a.deadlines.onAbort(cancel) {
 		return cluster.ReservedUpstreamStream{},
 			&cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
 	}
-	defer a.OnAbort(nil)
+	defer a.deadlines.onAbort(nil)
 	return host.AcquireStream(ctx, version, a.connPoolKey)
 }
 
@@ -165,14 +165,14 @@ func (a *attempt) classifyDialError(host *cluster.Host, err error) *upstreamAtte
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
 		f.requestEndReason = endReasonConnectTimeout
 	}
-	switch expired := a.whichTimeoutExpired(); {
+	switch expired := a.deadlines.whichTimeoutExpired(); {
 	case expired != nil:
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
 		return &upstreamAttemptFailure{
 			requestEndReason: endReasonConnPoolOverflow, trippedCircuitBreakerName: diagnosis.MaxPendingSetting,
 		}
-	case a.hasClientAborted():
+	case a.deadlines.hasClientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
 	default:
@@ -198,7 +198,7 @@ func (a *attempt) sendRequest() *upstreamAttemptFailure {
 		if err == nil {
 			err = up.Flush()
 		}
-		a.markRequestComplete(a.elapsed())
+		a.deadlines.markRequestComplete(a.deadlines.elapsed())
 	case err == nil:
 		err = a.body.send(up)
 	}
@@ -220,7 +220,7 @@ func (a *attempt) sendRequest() *upstreamAttemptFailure {
 // try to read a response.
 func (a *attempt) classifySendError(err error) *upstreamAttemptFailure {
 	switch r, reset := errors.AsType[*message.ResetError](err); {
-	case a.whichTimeoutExpired() != nil || a.hasClientAborted():
+	case a.deadlines.whichTimeoutExpired() != nil || a.deadlines.hasClientAborted():
 		return nil
 	case reset && r.IsRefusedStream():
 		// A GOAWAY arrived after the connection was picked and before the
@@ -241,7 +241,7 @@ func (a *attempt) classifySendError(err error) *upstreamAttemptFailure {
 func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 	up, h := a.lease.Stream, a.lease.Host
 	end, err := up.ReadHead(&a.resp)
-	a.markCachedClockStale()
+	a.deadlines.markCachedClockStale()
 	if err == nil {
 		return end, nil
 	}
@@ -252,7 +252,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 	}
 	f.host = h
 	switch {
-	case f.hasFlag(reasonIsStreamTimeout) && a.requestDuration() == 0:
+	case f.hasFlag(reasonIsStreamTimeout) && a.deadlines.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
 	case f.requestEndReason == endReasonUpstreamMaxDuration:
@@ -276,8 +276,8 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 // recordResponse stops the per-try timer and reports the response status to
 // outlier detection and the endpoint's statistics.
 func (a *attempt) recordResponse() {
-	if a.perTryTimeout > 0 {
-		a.stopPerTryTimeout()
+	if a.deadlines.perTryTimeout > 0 {
+		a.deadlines.stopPerTryTimeout()
 	}
 	h := a.lease.Host
 	status := a.resp.Status
@@ -301,10 +301,10 @@ func (a *attempt) recordResponse() {
 
 // classifyStreamError converts an error from the upstream stream to a failure.
 func (a *attempt) classifyStreamError(err error) *upstreamAttemptFailure {
-	if expired := a.whichTimeoutExpired(); expired != nil {
+	if expired := a.deadlines.whichTimeoutExpired(); expired != nil {
 		return &upstreamAttemptFailure{requestEndReason: expired}
 	}
-	if a.hasClientAborted() || a.body.errorReply.Load() != nil {
+	if a.deadlines.hasClientAborted() || a.body.errorReply.Load() != nil {
 		return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
 	}
 	switch r, reset := errors.AsType[*message.ResetError](err); {

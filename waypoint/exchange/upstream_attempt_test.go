@@ -35,7 +35,7 @@ func TestTelemetryListsEarlierAttempts(t *testing.T) {
 
 func TestDialSkippedAfterClientAbort(t *testing.T) {
 	a := &attempt{}
-	a.onDownstreamReset(&message.ResetError{})
+	a.deadlines.onDownstreamReset(&message.ResetError{})
 	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
 		t.Errorf("dial() = %v, want context.Canceled", err)
 	}
@@ -49,7 +49,7 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 		up := &writeRecordingUpstream{}
 		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
 		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
-		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.requestDuration() == 0 {
+		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.deadlines.requestDuration() == 0 {
 			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
 				upgrade, up.String(), f)
 		}
@@ -78,7 +78,7 @@ func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, i
 func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
 	a.lease.Stream, a.lease.Host = up, host
-	a.onDownstreamReset(&message.ResetError{})
+	a.deadlines.onDownstreamReset(&message.ResetError{})
 	if _, f := a.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and EOF from the picked host", up.String(), f)
 	}
@@ -106,9 +106,9 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.lease.IsNewConn, a.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
+		if a.lease.Stream, a.lease.IsNewConn, a.deadlines.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
 			c.expired; c.clientAborted {
-			a.onDownstreamReset(&message.ResetError{})
+			a.deadlines.onDownstreamReset(&message.ResetError{})
 		}
 		if f := a.classifyStreamError(c.err); f.requestEndReason != c.want || f.reusedConnWasClosed != c.stale {
 			t.Errorf("classifyStreamError(%+v) = %+v, want reason %v and stale = %v", c, f, c.want, c.stale)

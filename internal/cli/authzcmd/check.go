@@ -41,15 +41,15 @@ the input is not enough to decide.`,
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz check -f - --for Service/shop/cart --port 80 --path /`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.addFileArgs(args)
-			versions, err := q.loadManifestsPerOverlay(cmd)
+			q.input.addFileArgs(args)
+			versions, err := q.input.loadManifestsPerOverlay(cmd)
 			if err == nil {
-				err = q.checkExcludesMatched()
+				err = q.input.checkExcludesMatched()
 			}
 			if err != nil {
 				return err
 			}
-			if target := parseTargetFlag(q.TargetName, q.namespace); target != nil {
+			if target := parseTargetFlag(q.proxy.TargetName, q.input.namespace); target != nil {
 				versions = preferVariants(versions, func(s *manifest.Set) bool {
 					return slices.Contains(s.Targets(), target[0])
 				})

@@ -47,24 +47,24 @@ func (o *proxyChainResult) finalDecision() *proxyDecision {
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
 func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
-	pods, err := q.podDataplaneMode()
+	pods, err := q.proxy.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
 	}
 	options := proxypath.ClientAndDestinationOptions{
-		TargetOptions: q.TargetOptions, Port: q.Port, ClientIdentity: q.ClientIdentity, DefaultPodMode: pods,
+		TargetOptions: q.proxy.TargetOptions, Port: q.request.Port, ClientIdentity: q.request.ClientIdentity, DefaultPodMode: pods,
 		Anonymous: !q.fromGateway,
 	}
-	options.TCP = options.TCP || q.Query.IsTCPConnection
+	options.TCP = options.TCP || q.request.Query.IsTCPConnection
 	judge := proxypath.Evaluator{Manifests: q.manifests}
 	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
 		return nil, nil, err
 	}
-	if judge.URLPathNormalization, err = normalizationOptions(q.manifests, q.pathNormalization); err != nil {
+	if judge.URLPathNormalization, err = normalizationOptions(q.manifests, q.proxy.pathNormalization); err != nil {
 		return nil, nil, err
 	}
-	plan = plan.For(&q.Query)
+	plan = plan.For(&q.request.Query)
 	proxies := map[*proxypath.Proxy]*proxyDecision{}
 	for i, w := range plan.Paths {
 		for j := range w.Proxies {
@@ -76,8 +76,8 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	judge.Authenticate = func(p *proxypath.Proxy, queryAtProxy *query.Query) (string, error) {
 		return proxies[p].authenticateRequest(queryAtProxy)
 	}
-	request := q.Query
-	if q.token != "" {
+	request := q.request.Query
+	if q.request.token != "" {
 		request.Claims = map[string]any{} // marks the token until a proxy removes it
 	}
 	evaluation, err := judge.Evaluate(options, &request)
@@ -109,7 +109,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	}
 	decision, _ := evaluation.PolicyDecision()
 	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
-	if q.ClientIdentity == "" && plan.RejectsPlaintext() {
+	if q.request.ClientIdentity == "" && plan.RejectsPlaintext() {
 		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
 			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
 	}
@@ -130,22 +130,22 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 // gateway, the rewrite has already been applied to the request. For any other
 // client, the rewrite is irrelevant.
 func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
-	if q.ClientIdentity != "" || q.Query.IsTCPConnection {
+	if q.request.ClientIdentity != "" || q.request.Query.IsTCPConnection {
 		return nil, nil
 	}
 	var out []string
 	for _, v := range q.manifests.GatewayHosts(destination) {
-		rule := v.Select(&q.Query)
-		if rule == nil || !v.Serves(q.Host) || !slices.ContainsFunc(rule.Backends, func(b mesh.Backend) bool {
+		rule := v.Select(&q.request.Query)
+		if rule == nil || !v.Serves(q.request.Host) || !slices.ContainsFunc(rule.Backends, func(b mesh.Backend) bool {
 			to, _ := q.manifests.ServiceForHost(b.Host, rule.Route.Namespace)
 			return to == destination
 		}) {
 			continue
 		}
 		rewrittenRun := *q
-		rewrittenRun.Query, rewrittenRun.fromGateway = rule.Apply(q.Query), true
-		host, path := rewrittenRun.Host, rewrittenRun.Path
-		if host == q.Host && path == q.Path {
+		rewrittenRun.request.Query, rewrittenRun.fromGateway = rule.Apply(q.request.Query), true
+		host, path := rewrittenRun.request.Host, rewrittenRun.request.Path
+		if host == q.request.Host && path == q.request.Path {
 			continue
 		}
 		gatewayResult, _, err := rewrittenRun.evaluateProxyPaths(c)
@@ -178,13 +178,13 @@ func (q *checkCmdState) newProxyDecision(
 		s.notes, s.requestedServicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
 		policies = q.manifests.IstioPolicies()
 	}
-	if err := q.compilePolicies(s, policies); err != nil {
+	if err := q.proxy.compilePolicies(s, policies); err != nil {
 		return nil, err
 	}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Query = s, p.ToRequestAsReceived(q.Query)
-	if a.requestAsSeenByProxy.Path != q.Path || a.requestAsSeenByProxy.Host != q.Host {
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Query = s, p.ToRequestAsReceived(q.request.Query)
+	if a.requestAsSeenByProxy.request.Path != q.request.Path || a.requestAsSeenByProxy.request.Host != q.request.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.requestAsSeenByProxy.Path, cmp.Or(a.requestAsSeenByProxy.Host, "none")))
+			a.requestAsSeenByProxy.request.Path, cmp.Or(a.requestAsSeenByProxy.request.Host, "none")))
 	}
 	a.checkResult = a.requestAsSeenByProxy.newUndecidedResult()
 	return a, nil
@@ -196,12 +196,12 @@ func (q *checkCmdState) newProxyDecision(
 // reason.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
 	if queryAtProxy.Claims == nil {
-		a.requestAsSeenByProxy.token = ""
+		a.requestAsSeenByProxy.request.token = ""
 	}
-	a.requestAsSeenByProxy.Query = *queryAtProxy
-	a.requestAsSeenByProxy.Claims = nil
+	a.requestAsSeenByProxy.request.Query = *queryAtProxy
+	a.requestAsSeenByProxy.request.Claims = nil
 	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.requestAsSeenByProxy.Claims; rejected {
+	if queryAtProxy.Claims = a.requestAsSeenByProxy.request.Claims; rejected {
 		return a.Reason, err
 	}
 	return "", err
@@ -213,7 +213,7 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // denies or rejects it.
 func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.requestAsSeenByProxy.ToAuthzRequest(
+	request, err := a.requestAsSeenByProxy.request.ToAuthzRequest(
 		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err == nil {
 		a.Request = a.requestAsSeenByProxy.describeRequest(request)
@@ -240,7 +240,7 @@ func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 		}
 		a.DecidingProxy = &proxySummary{
 			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
-			ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
+			ClientIdentity: a.requestAsSeenByProxy.request.ClientIdentity,
 		}
 	}
 }
@@ -267,20 +267,20 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossibleProxyChains) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
-			Version: q.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
+			Version: q.proxy.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
 		},
 	}
 	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort,
-		requestedServicePort: plan.DestinationPort, isTCP: q.IsTCPConnection,
+		requestedServicePort: plan.DestinationPort, isTCP: q.request.IsTCPConnection,
 		notes: plan.AssumptionNotes,
 	}
-	if err := q.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
+	if err := q.proxy.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
 	s.authzChain, s.noProxyEvaluatesRequest = nil, true
 	a := &proxyDecision{requestAsSeenByProxy: *q}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port = s, plan.DestinationPort
+	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Port = s, plan.DestinationPort
 	var err error
 	a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(nil)
 	return a, err

@@ -23,9 +23,9 @@ import (
 // check" or "waypoint authz explain": the input, the target and the request to
 // evaluate.
 type checkCmdState struct {
-	inputFlags
-	flagsForSelectingProxy
-	requestFlags
+	input             inputFlags
+	proxy             flagsForSelectingProxy
+	request           requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
 	// userLimitedRulesShown is true if the user passed --nearest, which then
@@ -38,9 +38,9 @@ type checkCmdState struct {
 }
 
 func (q *checkCmdState) register(c *cobra.Command) {
-	q.inputFlags.register(c)
-	q.flagsForSelectingProxy.register(c)
-	q.requestFlags.register(c)
+	q.input.register(c)
+	q.proxy.register(c)
+	q.request.register(c)
 	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
 	c.Flags().IntVar(&q.maxExplainedRules, "nearest", defaultMaxExplainedRules,
@@ -81,21 +81,21 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 	if q.maxExplainedRules < 0 {
 		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
-	err := errors.Join(q.parseRequest(c, q.flagsForSelectingProxy.TCP), q.targetFlags.parseIstioVersion())
+	err := errors.Join(q.request.parseRequest(c, q.proxy.TCP), q.proxy.targetFlags.parseIstioVersion())
 	if err != nil {
 		return nil, nil, err
 	}
-	q.flagsForSelectingProxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
+	q.proxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
 	if q.manifests == nil {
-		if q.manifests, err = q.loadManifestsAndCheckExcludes(c); err != nil {
+		if q.manifests, err = q.input.loadManifestsAndCheckExcludes(c); err != nil {
 			return nil, nil, err
 		}
 	}
-	q.Namespace = q.namespace
-	q.ClientIdentity = q.manifests.ExpandClient(q.ClientIdentity, q.TrustDomains)
+	q.proxy.Namespace = q.input.namespace
+	q.request.ClientIdentity = q.manifests.ExpandClient(q.request.ClientIdentity, q.proxy.TrustDomains)
 	var out *checkResult
 	var all []proxyChainResult
-	if len(q.manifests.FilterChains) > 0 || q.filterChainName != "" {
+	if len(q.manifests.FilterChains) > 0 || q.proxy.filterChainName != "" {
 		if all, err = q.evaluateConfigDumpChains(c); err == nil {
 			out = mergeDecisions(all, false)
 		}
@@ -120,7 +120,7 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
 func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
-	subjects, err := q.authzConfigsFromEnvoyConfigDump(q.manifests, q.Port)
+	subjects, err := q.proxy.authzConfigsFromEnvoyConfigDump(q.manifests, q.request.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChain
 	same := true
 	for _, s := range subjects {
 		a := &proxyDecision{requestAsSeenByProxy: *q}
-		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.Port, a.requestAsSeenByProxy.IsTCPConnection = s,
+		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Port, a.requestAsSeenByProxy.request.IsTCPConnection = s,
 			s.destinationPort, s.isTCP
 		if a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(c); err != nil {
 			return nil, err
@@ -157,7 +157,7 @@ const nulInPathReason = "the path contains a NUL byte, so the request is rejecte
 // warnings are set, but not the decision.
 func (q *checkCmdState) newUndecidedResult() *checkResult {
 	s := q.authzContext
-	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
+	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.request.requestWarnings()}
 	if s.requestedServicePort != 0 {
 		out.Notes = append(out.Notes, s.warningsForUnknownServicePort(s.requestedServicePort)...)
 	}
@@ -173,7 +173,7 @@ func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	request, err := q.ToAuthzRequest(s.pathNormalizationOptions)
+	request, err := q.request.ToAuthzRequest(s.pathNormalizationOptions)
 	switch {
 	case errors.Is(err, query.ErrInvalidPath):
 		out.setRejected(400, nulInPathReason)
@@ -222,16 +222,16 @@ func (out *checkResult) setRejected(status int, because string) {
 func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.JWTRuleSettings
 	// No proxy here sees HTTP or tokens.
-	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() || q.IsTCPConnection {
-		q.Claims = nil
+	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() || q.request.IsTCPConnection {
+		q.request.Claims = nil
 		return false, nil
 	}
 	if q.authzContext.target != nil {
 		rules = jwtsim.JWTRulesForTarget(q.manifests, q.authzContext.target)
 	}
-	if q.token == "" {
+	if q.request.token == "" {
 		var readers []jwtsim.JWTRuleSettings
-		q.token, readers, err = jwtsim.ExtractToken(&q.Query, rules)
+		q.request.token, readers, err = jwtsim.ExtractToken(&q.request.Query, rules)
 		if errors.Is(err, jwtsim.ErrSeveralTokens) {
 			return false, err
 		}
@@ -244,18 +244,18 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 			return true, nil //nolint:nilerr // a rejection is a result, not an error
 		}
 	}
-	if q.token == "" {
-		if name := jwtsim.FindHeaderThatLooksLikeJWT(&q.Query); name != "" {
+	if q.request.token == "" {
+		if name := jwtsim.FindHeaderThatLooksLikeJWT(&q.request.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
 				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
-		cause := jwtsim.MissingTokenReason(&q.Query, rules)
+		cause := jwtsim.MissingTokenReason(&q.request.Query, rules)
 		if cause != "" {
 			out.setRejected(401, cause+"; the request is rejected before policies are evaluated")
 		}
 		return cause != "", nil
 	}
-	t, err := jwtsim.ReadToken(q.token)
+	t, err := jwtsim.ReadToken(q.request.token)
 	if err != nil {
 		return false, err
 	}
@@ -279,7 +279,7 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 		out.setRejected(status, cause+"; the request is rejected before policies are evaluated")
 		return true, nil
 	}
-	q.Claims = claims
+	q.request.Claims = claims
 	return false, nil
 }
 
@@ -300,24 +300,24 @@ func (s *proxyAuthzConfig) describeTarget() targetInfo {
 }
 
 func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
-	i := requestInfo{SourceIdentity: q.Identity(), Port: q.Port, SNI: q.ServerName}
+	i := requestInfo{SourceIdentity: q.request.Identity(), Port: q.request.Port, SNI: q.request.ServerName}
 	if r.SourceIP.IsValid() {
 		i.SourceIP = r.SourceIP.String()
 	}
 	if r.RemoteIP.IsValid() && r.RemoteIP != r.SourceIP {
 		i.RemoteIP = r.RemoteIP.String()
 	}
-	if q.DestinationIP.IsValid() {
-		i.DestIP = q.DestinationIP.String()
+	if q.request.DestinationIP.IsValid() {
+		i.DestIP = q.request.DestinationIP.String()
 	}
 	if !r.HTTP {
 		return i
 	}
-	i.Method, i.Host, i.Path, i.Scheme, i.Claims = r.Method, r.Authority, r.Path, r.Scheme, q.Claims
-	if q.Path != r.Path {
-		i.RawPath = q.Path
+	i.Method, i.Host, i.Path, i.Scheme, i.Claims = r.Method, r.Authority, r.Path, r.Scheme, q.request.Claims
+	if q.request.Path != r.Path {
+		i.RawPath = q.request.Path
 	}
-	for _, h := range q.Headers {
+	for _, h := range q.request.Headers {
 		i.Headers = append(i.Headers, h.Name+": "+h.Value)
 	}
 	return i

@@ -32,7 +32,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
   waypoint authz explain -f policies/ --path /orders -o json | jq '.stages[].policies[] | select(.matched)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.addFileArgs(args)
+			q.input.addFileArgs(args)
 			r, all, err := q.evaluate(cmd)
 			if err != nil {
 				return err
@@ -101,7 +101,7 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.requestAsSeenByProxy.ToAuthzRequest(
+	request, err := a.requestAsSeenByProxy.request.ToAuthzRequest(
 		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 		if a.proxy != nil {
 			p.Proxy = proxySummary{
 				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
-				ClientIdentity: a.requestAsSeenByProxy.ClientIdentity,
+				ClientIdentity: a.requestAsSeenByProxy.request.ClientIdentity,
 			}
 		}
 		out = append(out, p)

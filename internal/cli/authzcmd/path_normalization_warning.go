@@ -18,7 +18,7 @@ import (
 // It evaluates the path under each Istio normalization mode that is stricter
 // than the mesh's, and finally as a very tolerant backend would read it.
 func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
-	if out.Decision != "ALLOW" || q.IsTCPConnection {
+	if out.Decision != "ALLOW" || q.request.IsTCPConnection {
 		return
 	}
 	at := slices.Index(pathNormalizationModes, q.authzContext.pathNormalization)
@@ -27,7 +27,7 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 		if err != nil {
 			continue
 		}
-		if r, err := q.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
+		if r, err := q.request.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
 			q.warnOfPathNormalizationBypass(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
@@ -36,8 +36,8 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 		return
 	}
 	other := *q
-	other.Path = decodePathLeniently(out.Request.Path)
-	if r, err := other.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
+	other.request.Path = decodePathLeniently(out.Request.Path)
+	if r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
 		q.warnOfPathNormalizationBypass(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
