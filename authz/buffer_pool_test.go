@@ -13,15 +13,15 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 	s := mustCompileSet(Deny, Policy{
 		"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}},
 	})
-	s.indexedRequestAttributes = []indexedRequestAttribute{
+	s.attributes = []indexedAttribute{
 		{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal},
 	}
 	e := s.newEvaluation(&Request{
 		HTTP: true, Path: "/a", Headers: fakeHeaders{"x-a": {"1", "2"}},
 		FilterState: fakeFilterState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"},
 	})
-	e.attributeCache = &requestAttributeCache{attributes: s.indexedRequestAttributes}
-	for i := range s.indexedRequestAttributes {
+	e.attributeCache = &attributeCache{attributes: s.attributes}
+	for i := range s.attributes {
 		if v := e.attributeCache.valuesOfAttribute(&e, uint8(i), possibleMatch); v.noneOneOrMany == noValue {
 			t.Fatalf("attribute %d has no value, want one", i)
 		}
@@ -60,7 +60,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 func TestOversizedBuffersAreNotPooled(t *testing.T) {
 	for _, capacity := range []int{maxPooledBufferCapacity, maxPooledBufferCapacity + 1} {
 		var pool sync.Pool
-		c, values, joined := &requestAttributeCache{multiValueBuffer: make([]string, 1, capacity)},
+		c, values, joined := &attributeCache{multiValueBuffer: make([]string, 1, capacity)},
 			&repeatedHeaderCache{values: make([]string, 1, capacity)},
 			&repeatedHeaderCache{joinedValues: make([]byte, 1, capacity)}
 		c.release(&pool)

@@ -25,9 +25,9 @@ func (e *requestEvaluator) matchCertificate(c *Certificate, r ambiguousInputMode
 		return r == possibleMatch || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
 	}
 	var scratch [1]string
-	names := peer.certificateNamesOfKind(c.Names, &scratch)
+	names := peer.certificateNames(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.matchPatternInPooledBuffer(func(b []byte) []byte {
+		return e.matchPooled(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -49,11 +49,11 @@ func (e *requestEvaluator) matchCertificate(c *Certificate, r ambiguousInputMode
 	return false
 }
 
-// certificateNamesOfKind returns the URI SANs, the DNS SANs or the subject of
-// the peer's certificate, as selected by kind. An empty subject yields nil. To
+// certificateNames returns the URI SANs, the DNS SANs or the subject of the
+// peer's certificate, as selected by kind. An empty subject yields nil. To
 // avoid an allocation, the one-element slice for the subject uses the caller's
 // array scratch as storage.
-func (p *Peer) certificateNamesOfKind(kind CertificateNames, scratch *[1]string) []string {
+func (p *Peer) certificateNames(kind CertificateNames, scratch *[1]string) []string {
 	switch {
 	case kind == URINames:
 		return p.URISANs
@@ -88,14 +88,14 @@ func hostMatchesDNSName(host, name string) bool {
 
 func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
-// matchIPOrPortAsString reports whether the request's IP address or destination
-// port, formatted as a string, matches the pattern in c.
+// matchAsString reports whether the request's IP address or destination port,
+// formatted as a string, matches the pattern in c.
 //
 // DENY rules set r to possibleMatch, which treats doubtful cases as a match. In
 // that mode, an unknown address always matches, and ::ffff:10.0.0.1 is also
 // tested as 10.0.0.1. Otherwise an IPv4-mapped address is tested only as
 // written.
-func (e *requestEvaluator) matchIPOrPortAsString(c *AddressText, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchAsString(c *AddressText, r ambiguousInputMode) bool {
 	if also := e.secondClientIPForDenyRules(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
@@ -109,19 +109,17 @@ func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.matchPatternInPooledBuffer(func(b []byte) []byte {
+		return e.matchPooled(func(b []byte) []byte {
 			return strconv.AppendUint(b, uint64(port), 10)
 		}, &c.Pattern, r)
 	}
-	return e.matchPatternInPooledBuffer(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.matchPatternInPooledBuffer(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchPooled(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.matchPooled(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// matchPatternInPooledBuffer reports whether the bytes that appendText writes
-// match p. It uses a pooled buffer to avoid allocating a string.
-func (e *requestEvaluator) matchPatternInPooledBuffer(
-	appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode,
-) bool {
+// matchPooled reports whether the bytes that appendText writes match p. It uses
+// a pooled buffer to avoid allocating a string.
+func (e *requestEvaluator) matchPooled(appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
@@ -149,7 +147,7 @@ func (e *requestEvaluator) describeCertificateClause(c *Certificate) Reason {
 		return x
 	}
 	x.Got = "none"
-	if names := peer.certificateNamesOfKind(c.Names, &[1]string{}); len(names) > 0 {
+	if names := peer.certificateNames(c.Names, &[1]string{}); len(names) > 0 {
 		x.Got = fmt.Sprintf("%q", names)
 	}
 	return x

@@ -8,19 +8,19 @@ import (
 
 // A cidrTable stores CIDR ranges and finds all ranges that contain a given IP
 // address. The ranges are sorted, and each one links to its smallest enclosing
-// range. For example, 10.1.0.0/16 links to 10.0.0.0/8. A prefixOrSuffixTable
-// does the same for string prefixes.
+// range. For example, 10.1.0.0/16 links to 10.0.0.0/8. A affixTable does the
+// same for string prefixes.
 type cidrTable struct {
 	prefixes            []netip.Prefix
 	parentCIDRIndexes   []int32 // -1 if no other range contains this one
-	policiesByCIDRIndex []policyOrGroupIndex
+	policiesByCIDRIndex []indexRef
 }
 
-func newCIDRTable(entries map[string]policyOrGroupIndex) *cidrTable {
+func newCIDRTable(entries map[string]indexRef) *cidrTable {
 	n := len(entries)
 	t := &cidrTable{
 		prefixes: make([]netip.Prefix, 0, n), parentCIDRIndexes: make([]int32, n),
-		policiesByCIDRIndex: make([]policyOrGroupIndex, n),
+		policiesByCIDRIndex: make([]indexRef, n),
 	}
 	for text := range entries {
 		t.prefixes = append(t.prefixes, decodeCIDR(text))

@@ -89,13 +89,13 @@ type Header struct {
 	// meant for Envoy's matcher trees, which see only the joined value.
 	Joined bool
 
-	// isPseudoHeaderOrHost is set by Compile for a pseudo-header, which has at
-	// most one value.
-	isPseudoHeaderOrHost bool
-	joinsRepeatedLines   bool // set by Compile; see OneLine
-	// hostPatternIgnoringCase is the case-insensitive form of Pattern. Compile
-	// sets it for host clauses; see Pattern.caseInsensitive.
-	hostPatternIgnoringCase *Pattern
+	// pseudo is set by Compile for a pseudo-header, which has at most one
+	// value.
+	pseudo             bool
+	joinsRepeatedLines bool // set by Compile; see OneLine
+	// hostPattern is the case-insensitive form of Pattern. Compile sets it for
+	// host clauses; see Pattern.caseInsensitive.
+	hostPattern *Pattern
 }
 
 // A HeaderTest is the kind of test that a [Header] clause performs.

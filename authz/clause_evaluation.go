@@ -35,13 +35,13 @@ type requestEvaluator struct {
 	normalizedPath  normalizedRequestPath // parsed lazily by requestPath
 	policySet       *PolicySet            // provides the buffer pools
 	repeatedHeaders *repeatedHeaderCache  // nil until a repeated header is read
-	attributeCache  *requestAttributeCache
-	// remainingIndexSearchSteps is the number of steps that the current index
-	// search may still take. See index.firstMatch.
-	remainingIndexSearchSteps int
-	// maxValuesListedPerMismatch limits how many expected values of one
-	// attribute a reason lists. Zero means no limit.
-	maxValuesListedPerMismatch int
+	attributeCache  *attributeCache
+	// stepsLeft is the number of steps that the current index search may still
+	// take. See index.firstMatch.
+	stepsLeft int
+	// maxListedValues limits how many expected values of one attribute a reason
+	// lists. Zero means no limit.
+	maxListedValues int
 }
 
 // matchPolicy reports whether the request matches p, that is, at least one of
@@ -74,7 +74,7 @@ func (e *requestEvaluator) matchClause(c Clause, r ambiguousInputMode) bool {
 			}
 		}
 		return false
-	case *orClauseWithLookupIndex:
+	case *indexedOr:
 		return c.matchesRequest(e, r)
 	case *Not:
 		return !e.matchClause(c.Clause, r.opposite())
@@ -92,7 +92,7 @@ func (e *requestEvaluator) matchClause(c Clause, r ambiguousInputMode) bool {
 	case *DestinationPort:
 		return e.matchPort(c, r)
 	case *AddressText:
-		return e.matchIPOrPortAsString(c, r)
+		return e.matchAsString(c, r)
 	case *ServerName:
 		return c.Pattern.match(e.request.ServerName, r)
 	case *Authenticated:
@@ -236,7 +236,7 @@ func (e *requestEvaluator) filterState(key string) (string, bool) {
 // identity, and that identity is unknown. "Unknown" means that the client could
 // have any identity. It does not mean that the client has none.
 func (e *requestEvaluator) isUnknownIdentity(key string) bool {
-	return key == PeerPrincipal && e.policySet.isClientIdentityUndetermined(e.request)
+	return key == PeerPrincipal && e.policySet.identityUndetermined(e.request)
 }
 
 func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r ambiguousInputMode) bool {

@@ -9,13 +9,13 @@ package authz
 func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
-		return e.explainAndOrMismatch(c, r, wantMatch, !wantMatch)
+		return e.explainOperands(c, r, wantMatch, !wantMatch)
 	case Or:
 		if len(c) == 0 {
 			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
 		}
-		return e.explainAndOrMismatch(c, r, wantMatch, wantMatch)
-	case *orClauseWithLookupIndex:
+		return e.explainOperands(c, r, wantMatch, wantMatch)
+	case *indexedOr:
 		return e.mismatchReasons(c.Or, r, wantMatch)
 	case *Not:
 		return e.mismatchReasons(c.Clause, r.opposite(), !wantMatch)
@@ -23,14 +23,14 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantM
 	return e.explainLeafClause(c, !wantMatch)
 }
 
-// explainAndOrMismatch explains why an And or Or clause gave an unexpected
-// result, by collecting the reasons from its operands. wantMatch is the
-// expected result: true for a match, false for no match. Operands that gave the
-// expected result are skipped.
+// explainOperands explains why an And or Or clause gave an unexpected result,
+// by collecting the reasons from its operands. wantMatch is the expected
+// result: true for a match, false for no match. Operands that gave the expected
+// result are skipped.
 //
 // Set oneIsEnough if fixing any single operand would fix the whole clause, as
 // for an Or that did not match. The reasons are then grouped in Reason.AnyOf.
-func (e *requestEvaluator) explainAndOrMismatch(
+func (e *requestEvaluator) explainOperands(
 	operands []Clause, r ambiguousInputMode, wantMatch, oneIsEnough bool,
 ) []Reason {
 	var choice [][]Reason
@@ -40,24 +40,24 @@ func (e *requestEvaluator) explainAndOrMismatch(
 		}
 	}
 	if !oneIsEnough {
-		var all mismatchReasonDeduplicator
+		var all reasonSet
 		for _, reasons := range choice {
-			all.addOrMergeReasons(reasons...)
+			all.add(reasons...)
 		}
-		return all.mergedReasons(" and ", e.maxValuesListedPerMismatch)
+		return all.mergedReasons(" and ", e.maxListedValues)
 	}
 	// Merge alternatives that test the same attribute into one reason, such as
 	// "GET" or "HEAD".
-	var single mismatchReasonDeduplicator
+	var single reasonSet
 	var compound [][]Reason
 	for _, reasons := range choice {
 		if len(reasons) == 1 && reasons[0].AnyOf == nil {
-			single.addOrMergeReasons(reasons[0])
+			single.add(reasons[0])
 		} else {
 			compound = append(compound, reasons)
 		}
 	}
-	for _, x := range single.mergedReasons(" or ", e.maxValuesListedPerMismatch) {
+	for _, x := range single.mergedReasons(" or ", e.maxListedValues) {
 		compound = append(compound, []Reason{x})
 	}
 	if len(compound) == 1 {
@@ -66,33 +66,33 @@ func (e *requestEvaluator) explainAndOrMismatch(
 	return []Reason{{AnyOf: compound}}
 }
 
-// A mismatchReasonDeduplicator shortens the explanation of why a policy did not
-// match. It combines the Reason values that differ only in the expected value.
-// For example, ten thousand mismatched principals become one Reason that lists
-// the expected principals. For speed, that list is joined into a string only
-// once, at the end.
-type mismatchReasonDeduplicator struct {
-	reasons                  []Reason
-	expectedValuesByReason   [][]string
-	indexByAttributeAndValue map[[2]string]int // keyed by attribute and actual value
+// A reasonSet shortens the explanation of why a policy did not match. It
+// combines the Reason values that differ only in the expected value. For
+// example, ten thousand mismatched principals become one Reason that lists the
+// expected principals. For speed, that list is joined into a string only once,
+// at the end.
+type reasonSet struct {
+	reasons  []Reason
+	expected [][]string
+	index    map[[2]string]int // keyed by attribute and actual value
 }
 
-func (m *mismatchReasonDeduplicator) addOrMergeReasons(reasons ...Reason) {
+func (m *reasonSet) add(reasons ...Reason) {
 	for _, x := range reasons {
 		subject := [2]string{x.Attribute, x.Got}
-		if at, ok := m.indexByAttributeAndValue[subject]; ok && x.AnyOf == nil {
-			if w := m.expectedValuesByReason[at]; len(w) > 1 || w[0] != x.Wanted {
-				m.expectedValuesByReason[at] = append(w, x.Wanted)
+		if at, ok := m.index[subject]; ok && x.AnyOf == nil {
+			if w := m.expected[at]; len(w) > 1 || w[0] != x.Wanted {
+				m.expected[at] = append(w, x.Wanted)
 			}
 			continue
 		}
 		if x.AnyOf == nil {
-			if m.indexByAttributeAndValue == nil {
-				m.indexByAttributeAndValue = map[[2]string]int{}
+			if m.index == nil {
+				m.index = map[[2]string]int{}
 			}
-			m.indexByAttributeAndValue[subject] = len(m.reasons)
+			m.index[subject] = len(m.reasons)
 		}
-		m.reasons, m.expectedValuesByReason = append(m.reasons, x), append(m.expectedValuesByReason, []string{x.Wanted})
+		m.reasons, m.expected = append(m.reasons, x), append(m.expected, []string{x.Wanted})
 	}
 }
 
@@ -100,8 +100,8 @@ func (m *mismatchReasonDeduplicator) addOrMergeReasons(reasons ...Reason) {
 // each distinct request attribute and actual value. The Wanted field of each
 // Reason lists all expected values, separated by joiner. A nonzero limit
 // abbreviates long lists to limit entries.
-func (m *mismatchReasonDeduplicator) mergedReasons(joiner string, limit int) []Reason {
-	for i, wanted := range m.expectedValuesByReason {
+func (m *reasonSet) mergedReasons(joiner string, limit int) []Reason {
+	for i, wanted := range m.expected {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
 	}
 	return m.reasons
@@ -119,7 +119,7 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, r
 		operands, oneIsEnough = c, !result
 	case Or:
 		operands, oneIsEnough = c, result
-	case *orClauseWithLookupIndex:
+	case *indexedOr:
 		operands, oneIsEnough = c.Or, result
 	case *Not:
 		return e.explainClauseResult(c.Clause, r.opposite(), !result)
@@ -128,17 +128,17 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, r
 	default:
 		return e.explainLeafClause(c, !result)
 	}
-	var all mismatchReasonDeduplicator
+	var all reasonSet
 	for _, part := range operands {
 		if e.matchClause(part, r) != result {
 			continue
 		}
-		all.addOrMergeReasons(e.explainClauseResult(part, r, result)...)
+		all.add(e.explainClauseResult(part, r, result)...)
 		if oneIsEnough {
 			break
 		}
 	}
-	return all.mergedReasons(" and ", e.maxValuesListedPerMismatch)
+	return all.mergedReasons(" and ", e.maxListedValues)
 }
 
 // explainLeafClause returns a Reason with the value that c expects and the

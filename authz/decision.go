@@ -57,11 +57,11 @@ func (d Decision) String() string {
 	return "denied: no ALLOW policy matched"
 }
 
-// responseCodeDetailsForDenial returns Envoy's response code details for a
-// denial by the named policy. White space in the name is replaced with "_", so
-// that log lines keep their columns. An empty name, which means that no policy
-// matched, becomes "none".
-func responseCodeDetailsForDenial(policy string) string {
+// denialDetails returns Envoy's response code details for a denial by the named
+// policy. White space in the name is replaced with "_", so that log lines keep
+// their columns. An empty name, which means that no policy matched, becomes
+// "none".
+func denialDetails(policy string) string {
 	if policy == "" {
 		policy = "none"
 	}

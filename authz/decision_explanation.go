@@ -128,13 +128,13 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	if s == nil {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
 	}
-	firstMatchIndex := s.indexOfFirstMatchingPolicy(r)
+	firstMatchIndex := s.firstMatch(r)
 	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
 	if firstMatchIndex < len(s.policies) {
-		x.Decision = s.policies[firstMatchIndex].decisionIfPolicyMatches
+		x.Decision = s.policies[firstMatchIndex].onMatch
 	}
 	e := s.newEvaluation(r)
-	defer e.releaseHeaderBuffers()
+	defer e.releaseHeaders()
 	top, nearest := e.pickPoliciesForExplanation(s.policies, firstMatchIndex, n)
 	for _, at := range top {
 		if at == nearest {
@@ -185,7 +185,7 @@ func (e *requestEvaluator) pickPoliciesForExplanation(
 
 func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
-		Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action,
+		Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action,
 		Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
@@ -213,7 +213,7 @@ func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy
 			for _, part := range c {
 				walk(part)
 			}
-		case *orClauseWithLookupIndex:
+		case *indexedOr:
 			walk(c.Or)
 		case *Not:
 			walk(c.Clause)

@@ -40,7 +40,7 @@ func TestExplainPolicyReasons(t *testing.T) {
 	a, b, c, d := newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b"), newHeaderEqualsOneClause("c"),
 		newHeaderEqualsOneClause("d")
 	var methods Or
-	for i := range minIndexedOrOperands {
+	for i := range minIndexedOperands {
 		methods = append(methods, exactMethodClause(fmt.Sprint(i)))
 	}
 	for _, row := range []struct {
@@ -55,7 +55,7 @@ header a: "1" matches "1"
 header b: "1" matches "1"`},
 		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
 header b: "1" matches "1"`},
-		{"… of a long one too", newOrOfHeaderClauses(minIndexedOrOperands), requestWithHeaders("3", "4"), `
+		{"… of a long one too", newOrOfHeaderClauses(minIndexedOperands), requestWithHeaders("3", "4"), `
 header 3: "1" matches "1"`},
 		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
 header b: absent matches not "1"`},
@@ -191,7 +191,7 @@ func TestExplainTopPicksMostRelevantPolicies(t *testing.T) {
 // in a policy.
 func TestExplanationValues(t *testing.T) {
 	var paths Or
-	for i := range minIndexedOrOperands {
+	for i := range minIndexedOperands {
 		paths = append(paths, &Path{Exact(fmt.Sprint("/", i))})
 	}
 	s := mustCompileSet(Allow,

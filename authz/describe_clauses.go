@@ -66,8 +66,8 @@ func (e *requestEvaluator) describeLeafClause(c Clause) Reason {
 		if c.Invert {
 			wanted = "not " + wanted
 		}
-		got := formatMetadataValue(e.lookUpMetadataValueAtPath(c))
-		if _, boolean := e.lookUpMetadataValueAtPath(c).GetKind().(*structpb.Value_BoolValue); boolean &&
+		got := formatMetadataValue(e.lookupMetadata(c))
+		if _, boolean := e.lookupMetadata(c).GetKind().(*structpb.Value_BoolValue); boolean &&
 			wanted != got &&
 			strings.Contains(wanted, `"`) {
 			got += " (a boolean)" // as opposed to the expected string
@@ -214,7 +214,7 @@ func (e *requestEvaluator) formatOptionalValue(s string, ok bool) string {
 const maxQuotedValueBytes = 256
 
 func (e *requestEvaluator) quoteValue(s string) string {
-	if e.maxValuesListedPerMismatch > 0 && len(s) > maxQuotedValueBytes {
+	if e.maxListedValues > 0 && len(s) > maxQuotedValueBytes {
 		s = s[:maxQuotedValueBytes]
 	}
 	return strconv.Quote(s)

@@ -3,7 +3,7 @@ package authz
 // ForceLinearPolicyEvaluation removes all indexes from s, so that s is
 // evaluated linearly from then on.
 func ForceLinearPolicyEvaluation(s *PolicySet) {
-	s.index, s.indexedRequestAttributes = nil, nil
+	s.index, s.attributes = nil, nil
 	for i := range s.policies {
 		s.policies[i].permissions, s.policies[i].principals = removeIndexesFromOrClauses(s.policies[i].permissions),
 			removeIndexesFromOrClauses(s.policies[i].principals)
@@ -20,7 +20,7 @@ func removeIndexesFromOrClauses(c Clause) Clause {
 		for i := range c {
 			c[i] = removeIndexesFromOrClauses(c[i])
 		}
-	case *orClauseWithLookupIndex:
+	case *indexedOr:
 		return removeIndexesFromOrClauses(c.Or)
 	case *Not:
 		c.Clause = removeIndexesFromOrClauses(c.Clause)

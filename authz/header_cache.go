@@ -25,17 +25,17 @@ type headerOffsetsInCache struct {
 	joinedStart, joinedEnd int // range in repeatedHeaderCache.joinedValues
 }
 
-// allValuesOfRepeatedHeader returns the lines of the named repeated header, and
-// the comma-joined value that a backend sees if it reads them as one list. Both
+// headerValues returns the lines of the named repeated header, and the
+// comma-joined value that a backend sees if it reads them as one list. Both
 // results are valid until the evaluation is released.
-func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []string, joined string) {
+func (e *requestEvaluator) headerValues(name string) (values []string, joined string) {
 	if e.repeatedHeaders == nil {
 		e.repeatedHeaders = e.policySet.repeatedHeaderCachePool.Get().(*repeatedHeaderCache)
 	}
 	l := e.repeatedHeaders
 	for i := range l.headers {
 		if l.headers[i].name == name {
-			return l.getSeparateAndJoinedValues(&l.headers[i])
+			return l.lookup(&l.headers[i])
 		}
 	}
 	h := headerOffsetsInCache{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
@@ -50,10 +50,10 @@ func (e *requestEvaluator) allValuesOfRepeatedHeader(name string) (values []stri
 	}
 	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joinedValues)
 	l.headers = append(l.headers, h)
-	return l.getSeparateAndJoinedValues(&h)
+	return l.lookup(&h)
 }
 
-func (l *repeatedHeaderCache) getSeparateAndJoinedValues(h *headerOffsetsInCache) (values []string, joined string) {
+func (l *repeatedHeaderCache) lookup(h *headerOffsetsInCache) (values []string, joined string) {
 	b := l.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
@@ -77,9 +77,9 @@ func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) [
 	return append(b, line...)
 }
 
-// releaseHeaderBuffers ends the evaluation and returns its header buffers to
-// the pool, dropping their references to the request.
-func (e *requestEvaluator) releaseHeaderBuffers() {
+// releaseHeaders ends the evaluation and returns its header buffers to the
+// pool, dropping their references to the request.
+func (e *requestEvaluator) releaseHeaders() {
 	if e.repeatedHeaders != nil {
 		e.repeatedHeaders.release(&e.policySet.repeatedHeaderCachePool)
 	}

@@ -19,17 +19,17 @@ func (e *requestEvaluator) matchHeader(h *Header, r ambiguousInputMode) bool {
 			r = r.opposite()
 		}
 		return e.matchPathWithQuery(r, func(target string) bool {
-			return h.matchesPatternOrRange(target, r)
+			return h.matchesValue(target, r)
 		}) != h.Invert
 	}
-	if h.isPseudoHeaderOrHost {
+	if h.pseudo {
 		return h.matchValue(first, r)
 	}
 	if _, more := e.headerLine(h.Name, 1); !more {
 		return h.matchValue(first, r)
 	}
 
-	lines, joined := e.allValuesOfRepeatedHeader(h.Name)
+	lines, joined := e.headerValues(h.Name)
 	if r == certainMatch {
 		for _, v := range lines {
 			if !h.matchValue(v, r) {
@@ -50,18 +50,18 @@ func (e *requestEvaluator) matchHeader(h *Header, r ambiguousInputMode) bool {
 // h.Invert into account.
 func (h *Header) matchValue(v string, r ambiguousInputMode) bool {
 	if h.Invert {
-		return !h.matchesPatternOrRange(v, r.opposite())
+		return !h.matchesValue(v, r.opposite())
 	}
-	return h.matchesPatternOrRange(v, r)
+	return h.matchesValue(v, r)
 }
 
-func (h *Header) matchesPatternOrRange(v string, r ambiguousInputMode) bool {
+func (h *Header) matchesValue(v string, r ambiguousInputMode) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To
 	}
-	if r == possibleMatch && h.hostPatternIgnoringCase != nil {
-		return h.hostPatternIgnoringCase.match(v, r)
+	if r == possibleMatch && h.hostPattern != nil {
+		return h.hostPattern.match(v, r)
 	}
 	return h.Pattern.match(v, r)
 }

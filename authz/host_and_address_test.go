@@ -100,7 +100,7 @@ func TestCaseSensitiveHostOptionAppliesToNestedClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}
-	for i := range minIndexedOrOperands {
+	for i := range minIndexedOperands {
 		long = append(long, &Header{Name: ":authority", Pattern: Exact(fmt.Sprint(i, ".example"))})
 	}
 	for name, clause := range map[string]Clause{

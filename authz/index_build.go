@@ -13,24 +13,23 @@ import (
 // are scanned linearly. An alternative of an Or is cheaper to evaluate than a
 // policy, so its threshold is higher.
 const (
-	minIndexedPolicies     = 6
-	minIndexedOrOperands   = 10
-	maxLinearScanGroupSize = 6
+	minIndexedPolicies = 6
+	minIndexedOperands = 10
+	maxScanSize        = 6
 )
 
 // A policyIndexBuilder builds all indexes of one policy set.
 type policyIndexBuilder struct {
-	minPoliciesToIndex, minOrOperandsToIndex int
+	minPoliciesToIndex, minOperands int
 
-	lookupKeyExtractor *policyLookupKeyExtractor
+	lookupKeyExtractor *keyExtractor
 	pendingIndexes     []*policyLookupIndex
-	// conditionsByIndexAndPolicy[i][j] lists the conditions that are necessary
-	// for member j of indexes[i] to match.
-	conditionsByIndexAndPolicy [][][]indexableCondition
-	// cacheSlotByAttribute maps each of the extractor's attributes to its index
-	// in PolicySet.indexedRequestAttributes, or to -1 if the attribute is not
-	// indexed.
-	cacheSlotByAttribute []int8
+	// conditions[i][j] lists the conditions that are necessary for member j of
+	// indexes[i] to match.
+	conditions [][][]indexCondition
+	// slots maps each of the extractor's attributes to its index in
+	// PolicySet.attributes, or to -1 if the attribute is not indexed.
+	slots []int8
 }
 
 // buildIndex builds an index of the set's policies if there are at least
@@ -38,88 +37,83 @@ type policyIndexBuilder struct {
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &policyIndexBuilder{
-		minPoliciesToIndex: minPolicies, minOrOperandsToIndex: minAlternatives,
+		minPoliciesToIndex: minPolicies, minOperands: minAlternatives,
 		lookupKeyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.buildIndexesForLargeOrClauses(p.permissions),
-			b.buildIndexesForLargeOrClauses(p.principals)
+		p.permissions, p.principals = b.indexOrClauses(p.permissions), b.indexOrClauses(p.principals)
 	}
 	if len(s.policies) >= b.minPoliciesToIndex {
 		s.index = &policyLookupIndex{policies: s.policies}
 		whole := make(And, 2)
-		b.addPendingIndex(s.index, len(s.policies), func(i int) []indexableCondition {
+		b.addPendingIndex(s.index, len(s.policies), func(i int) []indexCondition {
 			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
-			return b.lookupKeyExtractor.extractFromAndClause(whole)
+			return b.lookupKeyExtractor.extractAnd(whole)
 		})
 	}
 	if b.pendingIndexes == nil {
 		return
 	}
-	s.indexedRequestAttributes = b.chooseIndexedAttributes()
+	s.attributes = b.chooseIndexedAttributes()
 	for i, x := range b.pendingIndexes {
-		b.buildLookupTree(x, b.conditionsByIndexAndPolicy[i])
+		b.buildLookupTree(x, b.conditions[i])
 	}
 }
 
-// buildIndexesForLargeOrClauses builds a lookup index for every [Or] clause in
-// c that has many operands, and replaces that clause with an
-// orClauseWithLookupIndex. It returns the updated clause. The clause c is
-// modified in place, which is safe because the policy set owns its clauses.
-func (b *policyIndexBuilder) buildIndexesForLargeOrClauses(c Clause) Clause {
+// indexOrClauses builds a lookup index for every [Or] clause in c that has many
+// operands, and replaces that clause with an indexedOr. It returns the updated
+// clause. The clause c is modified in place, which is safe because the policy
+// set owns its clauses.
+func (b *policyIndexBuilder) indexOrClauses(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
 		for i := range c {
-			c[i] = b.buildIndexesForLargeOrClauses(c[i])
+			c[i] = b.indexOrClauses(c[i])
 		}
 	case Or:
 		for i := range c {
-			c[i] = b.buildIndexesForLargeOrClauses(c[i])
+			c[i] = b.indexOrClauses(c[i])
 		}
-		if len(c) >= b.minOrOperandsToIndex {
-			x := &policyLookupIndex{operandsOfIndexedOr: c}
-			b.addPendingIndex(x, len(c), func(i int) []indexableCondition {
+		if len(c) >= b.minOperands {
+			x := &policyLookupIndex{operands: c}
+			b.addPendingIndex(x, len(c), func(i int) []indexCondition {
 				return b.lookupKeyExtractor.extractFromClause(c[i])
 			})
-			return &orClauseWithLookupIndex{c, x}
+			return &indexedOr{c, x}
 		}
 	case *Not:
-		c.Clause = b.buildIndexesForLargeOrClauses(c.Clause)
+		c.Clause = b.indexOrClauses(c.Clause)
 	}
 	return c
 }
 
-func (b *policyIndexBuilder) addPendingIndex(
-	x *policyLookupIndex, n int, read func(i int) []indexableCondition,
-) {
-	all := make([][]indexableCondition, n)
+func (b *policyIndexBuilder) addPendingIndex(x *policyLookupIndex, n int, read func(i int) []indexCondition) {
+	all := make([][]indexCondition, n)
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.pendingIndexes, b.conditionsByIndexAndPolicy = append(b.pendingIndexes, x),
-		append(b.conditionsByIndexAndPolicy, all)
+	b.pendingIndexes, b.conditions = append(b.pendingIndexes, x), append(b.conditions, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
 // most frequently, up to maxIndexedAttributes. It records the position of each
-// chosen attribute in b.cacheSlotByAttribute.
-func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute {
+// chosen attribute in b.slots.
+func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedAttribute {
 	order := make([]int, len(b.lookupKeyExtractor.attributesSeen))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Compare(b.lookupKeyExtractor.keyCountPerAttribute[j],
-			b.lookupKeyExtractor.keyCountPerAttribute[i])
+		return cmp.Compare(b.lookupKeyExtractor.keyCounts[j], b.lookupKeyExtractor.keyCounts[i])
 	})
-	b.cacheSlotByAttribute = make([]int8, len(order))
-	for i := range b.cacheSlotByAttribute {
-		b.cacheSlotByAttribute[i] = -1
+	b.slots = make([]int8, len(order))
+	for i := range b.slots {
+		b.slots[i] = -1
 	}
-	chosen := make([]indexedRequestAttribute, 0, maxIndexedAttributes)
+	chosen := make([]indexedAttribute, 0, maxIndexedAttributes)
 	for _, i := range order[:min(len(order), maxIndexedAttributes)] {
-		b.cacheSlotByAttribute[i] = int8(len(chosen))
+		b.slots[i] = int8(len(chosen))
 		chosen = append(chosen, b.lookupKeyExtractor.attributesSeen[i])
 	}
 	return chosen
@@ -130,27 +124,27 @@ func (b *policyIndexBuilder) chooseIndexedAttributes() []indexedRequestAttribute
 // operands of a large [Or] clause are indexed in the same way, and each is
 // treated as a policy.
 type policyToIndex struct {
-	positionInPolicyList  int32
-	usedConditionsBitmask uint32 // bit mask of conditions already split on
+	position int32
+	used     uint32 // bit mask of conditions already split on
 }
 
-// A policyIndexTreeBuilder builds a tree of lookup tables that quickly finds
-// the policies that may match a request. It first groups the policies by a
-// value that they require, such as their path. It then subdivides large groups
-// by another attribute, such as the principal, starting with the largest group.
-// The operands of an [Or] clause can be indexed in the same way.
+// A treeBuilder builds a tree of lookup tables that quickly finds the policies
+// that may match a request. It first groups the policies by a value that they
+// require, such as their path. It then subdivides large groups by another
+// attribute, such as the principal, starting with the largest group. The
+// operands of an [Or] clause can be indexed in the same way.
 //
 // Subdividing may at most double the number of lookup keys. An index therefore
 // never has more than two entries per policy clause.
-type policyIndexTreeBuilder struct {
+type treeBuilder struct {
 	*policyLookupIndex
-	cacheSlotByAttribute    []int8
-	conditionsByPolicy      [][]indexableCondition
-	approximateKeyCounts    []uint32 // two hashed rows; see counterSlotsForKeyHash
-	hashToCounterSlotMask   uint32
-	keysLeftBeforeSizeLimit int
-	policyGroupsToSplit     []policyGroupToSplit
-	arenaForPolicyLists     sliceArena[int32]
+	slots               []int8
+	conditionsByPolicy  [][]indexCondition
+	keyCounts           []uint32 // two hashed rows; see counterSlots
+	slotMask            uint32
+	keysLeft            int
+	policyGroupsToSplit []policyGroupToSplit
+	arenaForPolicyLists sliceArena[int32]
 }
 
 // A policyGroupToSplit is a pending work item of the index builder. It holds
@@ -160,21 +154,21 @@ type policyIndexTreeBuilder struct {
 // policies. In the index of an [Or] clause, the group holds operands instead of
 // policies.
 type policyGroupToSplit struct {
-	referringTableEntries []policyOrGroupIndex
-	policies              []policyToIndex
+	referrers []indexRef
+	policies  []policyToIndex
 }
 
-func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]indexableCondition) {
-	w := &policyIndexTreeBuilder{
-		policyLookupIndex: x, cacheSlotByAttribute: b.cacheSlotByAttribute, conditionsByPolicy: reads,
+func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]indexCondition) {
+	w := &treeBuilder{
+		policyLookupIndex: x, slots: b.slots, conditionsByPolicy: reads,
 	}
 	all := make([]policyToIndex, len(reads))
 	for i := range all {
-		all[i].positionInPolicyList = int32(i)
+		all[i].position = int32(i)
 	}
 	keys := w.countKeysInPolicies(all)
-	w.approximateKeyCounts = make([]uint32, 2*countMinSketchWidth(keys))
-	w.keysLeftBeforeSizeLimit = keys + len(reads)
+	w.keyCounts = make([]uint32, 2*countMinSketchWidth(keys))
+	w.keysLeft = keys + len(reads)
 	x.root = w.buildNode(all)
 	for len(w.policyGroupsToSplit) > 0 {
 		groups := w.policyGroupsToSplit
@@ -183,22 +177,22 @@ func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]ind
 			return cmp.Compare(len(b.policies), len(a.policies))
 		})
 		for _, g := range groups {
-			if w.keysLeftBeforeSizeLimit <= 0 {
+			if w.keysLeft <= 0 {
 				continue
 			}
 			n := w.buildNode(g.policies)
-			for _, e := range g.referringTableEntries {
-				w.policyGroups[^e].childNode, w.policyGroups[^e].sortedPolicyIndexes = n, nil
+			for _, e := range g.referrers {
+				w.policyGroups[^e].childNode, w.policyGroups[^e].positions = n, nil
 			}
 		}
 	}
 	x.policyGroups = slices.Clone(x.policyGroups)
 }
 
-func (w *policyIndexTreeBuilder) countKeysInPolicies(candidates []policyToIndex) int {
+func (w *treeBuilder) countKeysInPolicies(candidates []policyToIndex) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.conditionsByPolicy[c.positionInPolicyList] {
+		for _, condition := range w.conditionsByPolicy[c.position] {
 			n += len(condition.anyOfKeys)
 		}
 	}
@@ -217,7 +211,7 @@ func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1
 // policies that all require the same principal but different paths are stored
 // by path. If a policy accepts several values of an attribute, the most widely
 // shared value determines how well that attribute distinguishes it.
-func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNode {
+func (w *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNode {
 	w.countKeyFrequencies(candidates)
 	n := &policyLookupTreeNode{}
 	chosen := make([]int8, len(candidates))
@@ -225,39 +219,39 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *policyLo
 	for i, c := range candidates {
 		chosen[i] = w.mostSelectiveCondition(c)
 		if chosen[i] < 0 {
-			n.policiesToScanLinearly = append(n.policiesToScanLinearly, c.positionInPolicyList)
+			n.scanned = append(n.scanned, c.position)
 			continue
 		}
-		candidates[i].usedConditionsBitmask |= 1 << chosen[i]
-		for _, k := range w.conditionsByPolicy[c.positionInPolicyList][chosen[i]].anyOfKeys {
-			sizes[w.lookupTableIDForKey(&k)]++
+		candidates[i].used |= 1 << chosen[i]
+		for _, k := range w.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
+			sizes[w.tableID(&k)]++
 		}
 	}
-	n.policiesToScanLinearly = slices.Clone(n.policiesToScanLinearly)
+	n.scanned = slices.Clone(n.scanned)
 
 	tables := make(map[lookupTableID]*policyLookupTable, len(sizes))
-	keys := make(map[lookupTableID]map[string]policyOrGroupIndex, len(sizes))
+	keys := make(map[lookupTableID]map[string]indexRef, len(sizes))
 	for id, size := range sizes {
 		tables[id], keys[id] = &policyLookupTable{
-			requestAttributeIndex: id.requestAttributeIndex, matchType: id.matchType, earliestPolicyPosition: -1,
+			attribute: id.attribute, matchType: id.matchType, earliest: -1,
 		},
-			make(map[string]policyOrGroupIndex, size)
+			make(map[string]indexRef, size)
 	}
 	firstGroup := len(w.policyGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.conditionsByPolicy[c.positionInPolicyList][chosen[i]].anyOfKeys {
-			id := w.lookupTableIDForKey(&k)
-			if t := tables[id]; t.earliestPolicyPosition < 0 {
-				t.earliestPolicyPosition = c.positionInPolicyList
+		for _, k := range w.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
+			id := w.tableID(&k)
+			if t := tables[id]; t.earliest < 0 {
+				t.earliest = c.position
 			}
-			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.positionInPolicyList)
-			w.keysLeftBeforeSizeLimit--
+			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.position)
+			w.keysLeft--
 		}
 	}
-	w.compactGroupsAndQueueLargeOnes(firstGroup, candidates)
+	w.compactGroups(firstGroup, candidates)
 	n.lookupTables = make([]policyLookupTable, 0, len(tables))
 	for id, t := range tables {
 		t.populateFromMap(keys[id])
@@ -266,42 +260,41 @@ func (w *policyIndexTreeBuilder) buildNode(candidates []policyToIndex) *policyLo
 	// Sort the tables by their first member, because an early match lets the
 	// search skip later tables.
 	slices.SortFunc(n.lookupTables, func(a, b policyLookupTable) int {
-		return cmp.Or(cmp.Compare(a.earliestPolicyPosition, b.earliestPolicyPosition),
-			cmp.Compare(a.requestAttributeIndex, b.requestAttributeIndex),
+		return cmp.Or(cmp.Compare(a.earliest, b.earliest),
+			cmp.Compare(a.attribute, b.attribute),
 			cmp.Compare(a.matchType, b.matchType))
 	})
 	return n
 }
 
 // countKeyFrequencies counts how many of the given policies require each
-// attribute value, such as the path /api. It stores the counts in
-// w.approximateKeyCounts. Conditions that a higher level of the index tree
-// already looks up are not counted.
-func (w *policyIndexTreeBuilder) countKeyFrequencies(candidates []policyToIndex) {
-	w.hashToCounterSlotMask = uint32(countMinSketchWidth(w.countKeysInPolicies(candidates))) - 1
-	clear(w.approximateKeyCounts[:2*(w.hashToCounterSlotMask+1)])
+// attribute value, such as the path /api. It stores the counts in w.keyCounts.
+// Conditions that a higher level of the index tree already looks up are not
+// counted.
+func (w *treeBuilder) countKeyFrequencies(candidates []policyToIndex) {
+	w.slotMask = uint32(countMinSketchWidth(w.countKeysInPolicies(candidates))) - 1
+	clear(w.keyCounts[:2*(w.slotMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.conditionsByPolicy[c.positionInPolicyList] {
-			if c.usedConditionsBitmask&(1<<i) != 0 {
+		for i, condition := range w.conditionsByPolicy[c.position] {
+			if c.used&(1<<i) != 0 {
 				continue
 			}
 			for j := range condition.anyOfKeys {
-				one, two := w.counterSlotsForKeyHash(condition.anyOfKeys[j].hash)
-				w.approximateKeyCounts[one]++
-				w.approximateKeyCounts[two]++
+				one, two := w.counterSlots(condition.anyOfKeys[j].hash)
+				w.keyCounts[one]++
+				w.keyCounts[two]++
 			}
 		}
 	}
 }
 
-// counterSlotsForKeyHash maps the hash of an index key to two positions in
-// w.approximateKeyCounts. Both counters are incremented for each occurrence of
-// the key, and the smaller one estimates the key's frequency (a count-min
-// sketch). Collisions inflate the estimate only if they affect both counters,
-// which is unlikely.
-func (w *policyIndexTreeBuilder) counterSlotsForKeyHash(hash uint32) (one, two uint32) {
+// counterSlots maps the hash of an index key to two positions in w.keyCounts.
+// Both counters are incremented for each occurrence of the key, and the smaller
+// one estimates the key's frequency (a count-min sketch). Collisions inflate
+// the estimate only if they affect both counters, which is unlikely.
+func (w *treeBuilder) counterSlots(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
-	return hash & w.hashToCounterSlotMask, w.hashToCounterSlotMask + 1 + (hash*golden>>8)&w.hashToCounterSlotMask
+	return hash & w.slotMask, w.slotMask + 1 + (hash*golden>>8)&w.slotMask
 }
 
 // mostSelectiveCondition chooses the condition under which the policy c is
@@ -309,11 +302,11 @@ func (w *policyIndexTreeBuilder) counterSlotsForKeyHash(hash uint32) (one, two u
 // condition that the fewest other policies share. The result is an index into
 // the policy's list of conditions, or -1 if no usable condition is left. In the
 // index of an [Or] clause, c is an operand instead of a policy.
-func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
+func (w *treeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.conditionsByPolicy[c.positionInPolicyList]
+	conditions := w.conditionsByPolicy[c.position]
 	for i := range conditions {
-		if c.usedConditionsBitmask&(1<<i) != 0 {
+		if c.used&(1<<i) != 0 {
 			continue
 		}
 		most, ok := w.estimateMaxPoliciesPerKey(conditions[i].anyOfKeys)
@@ -323,7 +316,7 @@ func (w *policyIndexTreeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 		if best >= 0 {
 			// While at most three members share a key, prefer a cheaper lookup
 			// to a rarer key.
-			const few = maxLinearScanGroupSize / 2
+			const few = maxScanSize / 2
 			a, b := conditions[i].anyOfKeys, conditions[best].anyOfKeys
 			if cmp.Or(
 				cmp.Compare(max(most, few), max(rarest, few)),
@@ -349,88 +342,86 @@ func firstKeyMatchType(keys []policyLookupKey) keyComparisonKind {
 // an attribute value such as the path /api, and its frequency is the estimated
 // number of policies that require the value. The result ok is false if any key
 // belongs to a request attribute that is not indexed.
-func (w *policyIndexTreeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
+func (w *treeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.cacheSlotByAttribute[keys[i].attributeIndex] < 0 {
+		if w.slots[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
-		one, two := w.counterSlotsForKeyHash(keys[i].hash)
-		most = max(most, min(w.approximateKeyCounts[one], w.approximateKeyCounts[two]))
+		one, two := w.counterSlots(keys[i].hash)
+		most = max(most, min(w.keyCounts[one], w.keyCounts[two]))
 	}
 	return most, true
 }
 
 type lookupTableID struct {
-	requestAttributeIndex uint8
-	matchType             keyComparisonKind
+	attribute uint8
+	matchType keyComparisonKind
 }
 
-func (w *policyIndexTreeBuilder) lookupTableIDForKey(k *policyLookupKey) lookupTableID {
-	return lookupTableID{uint8(w.cacheSlotByAttribute[k.attributeIndex]), k.matchType}
+func (w *treeBuilder) tableID(k *policyLookupKey) lookupTableID {
+	return lookupTableID{uint8(w.slots[k.attributeIndex]), k.matchType}
 }
 
 // addPolicyToLookupTable adds a policy to keys[text], the index entry for the
 // attribute value text. position is the policy's index in the list of policies,
 // or an operand's index in an [Or] clause. Policies must be added in ascending
 // order of position.
-func (w *policyIndexTreeBuilder) addPolicyToLookupTable(
-	keys map[string]policyOrGroupIndex, text string, position int32,
-) {
+func (w *treeBuilder) addPolicyToLookupTable(keys map[string]indexRef, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
-		keys[text] = policyOrGroupIndex(position)
+		keys[text] = indexRef(position)
 	case to < 0:
 		// A member may have the same key twice.
-		if g := &w.policyGroups[^to]; g.sortedPolicyIndexes[len(g.sortedPolicyIndexes)-1] != position {
-			g.sortedPolicyIndexes = append(g.sortedPolicyIndexes, position)
+		if g := &w.policyGroups[^to]; g.positions[len(g.positions)-1] != position {
+			g.positions = append(g.positions, position)
 		}
-	case to != policyOrGroupIndex(position):
-		w.policyGroups = append(w.policyGroups, policyGroupWithSameKey{int32(to), []int32{int32(to), position}, nil})
-		keys[text] = ^policyOrGroupIndex(len(w.policyGroups) - 1)
+	case to != indexRef(position):
+		w.policyGroups = append(w.policyGroups, policyGroup{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^indexRef(len(w.policyGroups) - 1)
 	}
 }
 
-// compactGroupsAndQueueLargeOnes post-processes w.policyGroups[from:] after an
-// index node has been built. Each group lists the policies that require one
-// attribute value, such as one path.
+// compactGroups post-processes w.policyGroups[from:] after an index node has
+// been built. Each group lists the policies that require one attribute value,
+// such as one path.
 //
 // Every list is copied to a slice without spare capacity. A list that is too
 // long to evaluate one by one is also queued, to be subdivided later by another
 // attribute. Identical lists share one queue entry.
-func (w *policyIndexTreeBuilder) compactGroupsAndQueueLargeOnes(from int, candidates []policyToIndex) {
+func (w *treeBuilder) compactGroups(from int, candidates []policyToIndex) {
 	same := map[string]int{} // member list to index in policyGroupsToSplit
 	for i := from; i < len(w.policyGroups); i++ {
 		g := &w.policyGroups[i]
-		packed := w.arenaForPolicyLists.alloc(len(g.sortedPolicyIndexes))
-		copy(packed, g.sortedPolicyIndexes)
-		g.sortedPolicyIndexes = packed
-		if len(packed) <= maxLinearScanGroupSize {
+		packed := w.arenaForPolicyLists.alloc(len(g.positions))
+		copy(packed, g.positions)
+		g.positions = packed
+		if len(packed) <= maxScanSize {
 			continue
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
 			p := &w.policyGroupsToSplit[position]
-			p.referringTableEntries = append(p.referringTableEntries, ^policyOrGroupIndex(i))
-			g.sortedPolicyIndexes = w.policyGroups[^p.referringTableEntries[0]].sortedPolicyIndexes
+			p.referrers = append(p.referrers, ^indexRef(i))
+			g.positions = w.policyGroups[^p.referrers[0]].positions
 			continue
 		}
 		same[name] = len(w.policyGroupsToSplit)
 		w.policyGroupsToSplit = append(w.policyGroupsToSplit,
 			policyGroupToSplit{
-				[]policyOrGroupIndex{^policyOrGroupIndex(i)}, filterPoliciesByListIndex(candidates, packed),
+				[]indexRef{^indexRef(i)}, filterPoliciesByListIndex(candidates, packed),
 			})
 	}
 }
 
-// filterPoliciesByListIndex returns the subset of candidates whose
-// positionInPolicyList field appears in positions. That field is the policy's
-// index in the full list of policies. Both slices must be sorted by that index.
+// filterPoliciesByListIndex returns the subset of candidates whose position
+// field appears in positions. That field is the policy's index in the full list
+// of policies. Both slices must be sorted by that index.
 func filterPoliciesByListIndex(candidates []policyToIndex, positions []int32) []policyToIndex {
 	some := make([]policyToIndex, 0, len(positions))
 	for _, position := range positions {
 		i, _ := slices.BinarySearchFunc(candidates, position, func(c policyToIndex, position int32) int {
-			return cmp.Compare(c.positionInPolicyList, position)
+			return cmp.Compare(c.position, position)
 		})
 		some = append(some, candidates[i])
 	}
@@ -440,21 +431,21 @@ func filterPoliciesByListIndex(candidates []policyToIndex, positions []int32) []
 // populateFromMap fills the table from keys, which maps attribute values to the
 // policies that require them. It chooses the data structure by the table's kind
 // of comparison: exact, prefix, suffix, CIDR range or port.
-func (t *policyLookupTable) populateFromMap(keys map[string]policyOrGroupIndex) {
+func (t *policyLookupTable) populateFromMap(keys map[string]indexRef) {
 	switch t.matchType {
 	case keyExact, keyExactIgnoreCase:
-		t.policiesByExactValue = keys
+		t.exact = keys
 		for text := range keys {
 			t.maxKeyLength = max(t.maxKeyLength, len(text))
 		}
 	case keyPrefix, keyPrefixIgnoreCase:
-		t.policiesByPrefixOrSuffix = newPrefixTable(keys, t.matchType == keyPrefixIgnoreCase, false)
+		t.affixes = newPrefixTable(keys, t.matchType == keyPrefixIgnoreCase, false)
 	case keySuffix, keySuffixIgnoreCase:
-		t.policiesByPrefixOrSuffix = newPrefixTable(keys, t.matchType == keySuffixIgnoreCase, true)
+		t.affixes = newPrefixTable(keys, t.matchType == keySuffixIgnoreCase, true)
 	case keyCIDR:
 		t.cidrRanges = newCIDRTable(keys)
 	case keyPort:
-		t.entriesByPort = make(map[uint16]policyOrGroupIndex, len(keys))
+		t.entriesByPort = make(map[uint16]indexRef, len(keys))
 		for text, to := range keys {
 			t.entriesByPort[uint16(text[0])<<8|uint16(text[1])] = to
 		}

@@ -79,8 +79,7 @@ func TestPolicyIsIndexedByItsRarestHeaderValue(t *testing.T) {
 		s := mustCompileSet(Allow, generatePolicies(12, c.clause)...)
 		var got []string
 		for _, table := range s.index.root.lookupTables {
-			got = append(got,
-				fmt.Sprint(s.indexedRequestAttributes[table.requestAttributeIndex].name, " from ", table.earliestPolicyPosition))
+			got = append(got, fmt.Sprint(s.attributes[table.attribute].name, " from ", table.earliest))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: index keys = %q, want %q", c.desc, got, c.want)
@@ -128,15 +127,15 @@ func TestIndexSizeIsBounded(t *testing.T) {
 	})...).index
 	entries, nodes := 0, map[*policyLookupTreeNode]bool{x.root: true}
 	for _, g := range x.policyGroups {
-		entries += len(g.sortedPolicyIndexes)
+		entries += len(g.positions)
 		if g.childNode != nil {
 			nodes[g.childNode] = true
 		}
 	}
 	for n := range nodes {
-		entries += len(n.policiesToScanLinearly)
+		entries += len(n.scanned)
 		for _, table := range n.lookupTables {
-			entries += len(table.policiesByExactValue)
+			entries += len(table.exact)
 		}
 	}
 	if clauses := policies * headers * values; entries > 2*clauses || len(nodes) == 1 {
@@ -151,7 +150,7 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	s := mustCompileSet(Allow, generatePolicies(maxIndexedAttributes+2, func(i int) Clause {
 		return exactHeaderClause(fmt.Sprint(min(i, maxIndexedAttributes)), i)
 	})...)
-	if !slices.ContainsFunc(s.indexedRequestAttributes, func(a indexedRequestAttribute) bool {
+	if !slices.ContainsFunc(s.attributes, func(a indexedAttribute) bool {
 		return a.name == fmt.Sprint(maxIndexedAttributes)
 	}) {
 		t.Error("the most frequent header is not indexed, want it indexed")

@@ -29,13 +29,13 @@ const (
 	keyPort // the value is a two-byte port number
 )
 
-// An indexableCondition is a necessary condition for a policy clause to match,
-// such as "the method is GET or HEAD". It lists attribute values that the
-// policy index can look up. A request meets the condition if it has at least
-// one of the values. No request meets a condition with an empty list.
-type indexableCondition struct {
-	anyOfKeys             []policyLookupKey
-	requestAttributeIndex int32 // common to all keys, or multipleAttributesSentinel
+// An indexCondition is a necessary condition for a policy clause to match, such
+// as "the method is GET or HEAD". It lists attribute values that the policy
+// index can look up. A request meets the condition if it has at least one of
+// the values. No request meets a condition with an empty list.
+type indexCondition struct {
+	anyOfKeys []policyLookupKey
+	attribute int32 // common to all keys, or multipleAttributesSentinel
 }
 
 const multipleAttributesSentinel = -1
@@ -43,20 +43,20 @@ const multipleAttributesSentinel = -1
 // maxIndexedConditionsPerClause is the maximum number of indexable conditions,
 // such as "the method is GET or HEAD", that are extracted from one clause. A
 // limit is needed because a clause can combine any number of conditions. The
-// value is the number of bits in policyToIndex.usedConditionsBitmask. istiod
-// generates at most one condition per field of a rule.
+// value is the number of bits in policyToIndex.used. istiod generates at most
+// one condition per field of a rule.
 const maxIndexedConditionsPerClause = 32
 
-// A policyLookupKeyExtractor finds the attribute values, such as paths or
-// principals, that a request must have to match a clause. The policy index uses
-// these values as lookup keys. The extractor allocates memory for its results
-// in bulk, and that memory is discarded once the index is built.
-type policyLookupKeyExtractor struct {
-	attributesSeen       []indexedRequestAttribute
-	attributeIndexes     map[requestAttributeID]uint16
-	keyCountPerAttribute []int // number of keys for each attribute
-	arenaForKeys         sliceArena[policyLookupKey]
-	arenaForConditions   sliceArena[indexableCondition]
+// A keyExtractor finds the attribute values, such as paths or principals, that
+// a request must have to match a clause. The policy index uses these values as
+// lookup keys. The extractor allocates memory for its results in bulk, and that
+// memory is discarded once the index is built.
+type keyExtractor struct {
+	attributesSeen     []indexedAttribute
+	attributeIndexes   map[requestAttributeID]uint16
+	keyCounts          []int // number of keys for each attribute
+	arenaForKeys       sliceArena[policyLookupKey]
+	arenaForConditions sliceArena[indexCondition]
 }
 
 // A requestAttributeID identifies a request attribute, such as the path or one
@@ -67,8 +67,8 @@ type requestAttributeID struct {
 	name          string
 }
 
-func newIndexKeyExtractor() *policyLookupKeyExtractor {
-	return &policyLookupKeyExtractor{attributeIndexes: map[requestAttributeID]uint16{}}
+func newIndexKeyExtractor() *keyExtractor {
+	return &keyExtractor{attributeIndexes: map[requestAttributeID]uint16{}}
 }
 
 // A sliceArena allocates small slices from larger chunks.
@@ -87,20 +87,20 @@ func (a *sliceArena[T]) alloc(n int) []T {
 	return s
 }
 
-func (x *policyLookupKeyExtractor) newConditionFromKeys(keys []policyLookupKey) []indexableCondition {
+func (x *keyExtractor) newConditionFromKeys(keys []policyLookupKey) []indexCondition {
 	c := x.arenaForConditions.alloc(1)
 	c[0] = newIndexableCondition(keys)
 	return c
 }
 
-func newIndexableCondition(keys []policyLookupKey) indexableCondition {
+func newIndexableCondition(keys []policyLookupKey) indexCondition {
 	attr := int32(multipleAttributesSentinel)
 	for i := range keys {
 		if attr = int32(keys[i].attributeIndex); attr != int32(keys[0].attributeIndex) {
-			return indexableCondition{keys, multipleAttributesSentinel}
+			return indexCondition{keys, multipleAttributesSentinel}
 		}
 	}
-	return indexableCondition{keys, attr}
+	return indexCondition{keys, attr}
 }
 
 // extractFromClause returns necessary conditions for the clause c to match,
@@ -111,16 +111,16 @@ func newIndexableCondition(keys []policyLookupKey) indexableCondition {
 // The conditions also apply to attributes with several values, such as a
 // repeated header, with either ambiguousInputMode. That is because the index
 // looks up every value that could satisfy a clause; see
-// requestAttributeCache.valuesOfAttribute.
-func (x *policyLookupKeyExtractor) extractFromClause(c Clause) []indexableCondition {
+// attributeCache.valuesOfAttribute.
+func (x *keyExtractor) extractFromClause(c Clause) []indexCondition {
 	switch c := c.(type) {
 	case And:
-		return x.extractFromAndClause(c)
+		return x.extractAnd(c)
 	case Or:
-		return x.extractFromOrClause(len(c), func(i int) []indexableCondition {
+		return x.extractOr(len(c), func(i int) []indexCondition {
 			return x.extractFromClause(c[i])
 		})
-	case *orClauseWithLookupIndex:
+	case *indexedOr:
 		return x.extractFromClause(c.Or)
 	case *Header:
 		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
@@ -132,54 +132,53 @@ func (x *policyLookupKeyExtractor) extractFromClause(c Clause) []indexableCondit
 		if name == "host" { // as in requestEvaluator.headerLine
 			name = ":authority"
 		}
-		if c.hostPatternIgnoringCase != nil { // its keys are necessary in both modes
-			return x.extractFromStringPattern(indexedRequestAttribute{kind: attrHeader, name: name},
-				c.hostPatternIgnoringCase)
+		if c.hostPattern != nil { // its keys are necessary in both modes
+			return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, c.hostPattern)
 		}
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrHeader, name: name}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPath}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
 		return x.valuesRequiredByURITemplate(&c.Template)
 	case *ServerName:
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrServerName}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrFilterState, name: c.Key}, &c.Pattern)
 	case *Authenticated:
 		if c.Pattern == nil {
 			return nil
 		}
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPeerCertificateName}, c.Pattern)
 	case *Certificate:
 		if c.Names == AnyName || c.Joined || c.Host != "" {
 			return nil
 		}
-		return x.extractFromStringPattern(indexedRequestAttribute{kind: attrPeerCertificateName}, &c.Pattern)
+		return x.extractPattern(indexedAttribute{kind: attrPeerCertificateName}, &c.Pattern)
 	case *MetadataIs:
 		if c.Invert {
 			return nil
 		}
-		return x.extractFromMetadataMatcher(c, c.Value, true)
+		return x.extractMetadata(c, c.Value, true)
 	case *IP:
-		return x.newSingleValueCondition(indexedRequestAttribute{kind: attrIPAddress, ipAddressKind: c.Of}, keyCIDR,
+		return x.singleCondition(indexedAttribute{kind: attrIPAddress, ipAddressKind: c.Of}, keyCIDR,
 			encodeCIDR(c.Range))
 	case *DestinationPort:
 		if c.To != c.From+1 || c.From > 65535 {
 			return nil
 		}
-		return x.newSingleValueCondition(indexedRequestAttribute{kind: attrPort}, keyPort,
+		return x.singleCondition(indexedAttribute{kind: attrPort}, keyPort,
 			string([]byte{byte(c.From >> 8), byte(c.From)}))
 	}
 	return nil
 }
 
-// extractFromAndClause returns necessary conditions, such as "the path is /a",
-// for an [And] clause with the operands parts to match. The result is the
+// extractAnd returns necessary conditions, such as "the path is /a", for an
+// [And] clause with the operands parts to match. The result is the
 // concatenation of the conditions of all operands, truncated to
 // maxIndexedConditionsPerClause. The policy index uses the conditions as lookup
 // keys.
-func (x *policyLookupKeyExtractor) extractFromAndClause(parts []Clause) []indexableCondition {
-	var all []indexableCondition
+func (x *keyExtractor) extractAnd(parts []Clause) []indexCondition {
+	var all []indexCondition
 	for _, part := range parts {
 		some := x.extractFromClause(part)
 		if all == nil {
@@ -191,71 +190,67 @@ func (x *policyLookupKeyExtractor) extractFromAndClause(parts []Clause) []indexa
 	return all[:min(len(all), maxIndexedConditionsPerClause)]
 }
 
-// extractFromOrClause returns necessary conditions for an [Or] clause to match,
-// which the policy index uses as lookup keys. For example, "GET /a or POST /b"
-// yields two conditions: "the method is GET or POST" and "the path is /a or
-// /b". There is one condition for each attribute that all operands test.
+// extractOr returns necessary conditions for an [Or] clause to match, which the
+// policy index uses as lookup keys. For example, "GET /a or POST /b" yields two
+// conditions: "the method is GET or POST" and "the path is /a or /b". There is
+// one condition for each attribute that all operands test.
 //
 // The clause has n operands, and the callback part(i) returns the conditions of
 // operand i.
-func (x *policyLookupKeyExtractor) extractFromOrClause(
-	n int, part func(i int) []indexableCondition,
-) []indexableCondition {
+func (x *keyExtractor) extractOr(n int, part func(i int) []indexCondition) []indexCondition {
 	if n == 0 {
 		return x.newConditionFromKeys(nil)
 	}
 	if n == 1 {
 		return part(0)
 	}
-	parts := make([][]indexableCondition, n)
+	parts := make([][]indexCondition, n)
 	for i := range n {
 		if parts[i] = part(i); len(parts[i]) == 0 {
 			return nil
 		}
 	}
-	var all []indexableCondition
+	var all []indexCondition
 	for i := range parts[0] {
-		attr := parts[0][i].requestAttributeIndex
+		attr := parts[0][i].attribute
 		if attr == multipleAttributesSentinel || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
 			continue
 		}
-		if c, ok := x.mergeConditionsOfOrClause(parts, attr); ok {
+		if c, ok := x.mergeOr(parts, attr); ok {
 			all = append(all, c)
 		}
 	}
 	if all == nil {
-		c, _ := x.mergeConditionsOfOrClause(parts, multipleAttributesSentinel)
+		c, _ := x.mergeOr(parts, multipleAttributesSentinel)
 		all = append(all, c)
 	}
 	return all
 }
 
-func hasConditionOnAttribute(conditions []indexableCondition, attr int32) bool {
+func hasConditionOnAttribute(conditions []indexCondition, attr int32) bool {
 	for i := range conditions {
-		if conditions[i].requestAttributeIndex == attr {
+		if conditions[i].attribute == attr {
 			return true
 		}
 	}
 	return false
 }
 
-// mergeConditionsOfOrClause merges the conditions of the operands of an [Or]
-// clause into one condition for the policy index. For example, "path is /a" and
-// "path is /b" become "path is /a or /b".
+// mergeOr merges the conditions of the operands of an [Or] clause into one
+// condition for the policy index. For example, "path is /a" and "path is /b"
+// become "path is /a or /b".
 //
 // parts[i] lists the conditions of operand i, and the most selective one is
 // used. Only conditions on the attribute attr are eligible, unless attr is
 // multipleAttributesSentinel. The function returns false if some operand has no
 // eligible condition. An operand that never matches adds nothing to the result.
-func (x *policyLookupKeyExtractor) mergeConditionsOfOrClause(
-	parts [][]indexableCondition, attr int32,
-) (indexableCondition, bool) {
-	chosen := make([]*indexableCondition, len(parts))
+func (x *keyExtractor) mergeOr(parts [][]indexCondition, attr int32) (indexCondition, bool) {
+	chosen := make([]*indexCondition, len(parts))
 	n := 0
 	for i, conditions := range parts {
 		for j := range conditions {
 			c := &conditions[j]
-			if attr != multipleAttributesSentinel && c.requestAttributeIndex != attr && len(c.anyOfKeys) > 0 {
+			if attr != multipleAttributesSentinel && c.attribute != attr && len(c.anyOfKeys) > 0 {
 				continue
 			}
 			if chosen[i] == nil || x.estimateSelectivity(c) < x.estimateSelectivity(chosen[i]) {
@@ -263,7 +258,7 @@ func (x *policyLookupKeyExtractor) mergeConditionsOfOrClause(
 			}
 		}
 		if chosen[i] == nil {
-			return indexableCondition{}, false
+			return indexCondition{}, false
 		}
 		n += len(chosen[i].anyOfKeys)
 	}
@@ -291,7 +286,7 @@ func dedupeAdjacentKeys(keys []policyLookupKey) []policyLookupKey {
 // the condition c. A lower score means fewer requests, and therefore a better
 // key for the policy index. From low to high, the order is: exact identities
 // and paths, namespaces, prefixes and suffixes, ports and methods.
-func (x *policyLookupKeyExtractor) estimateSelectivity(c *indexableCondition) int {
+func (x *keyExtractor) estimateSelectivity(c *indexCondition) int {
 	worst := 0
 	for i := range c.anyOfKeys {
 		k := &c.anyOfKeys[i]
@@ -310,14 +305,12 @@ func (x *policyLookupKeyExtractor) estimateSelectivity(c *indexableCondition) in
 	return worst
 }
 
-// newSingleValueCondition returns a one-element list with a condition for the
-// policy index, such as "the path starts with /api". In that example, a is the
-// request attribute ("path"), test is the comparison ("starts with"), and text
-// is the value ("/api"). The result is nil if adding a would exceed the limit
-// on distinct attributes.
-func (x *policyLookupKeyExtractor) newSingleValueCondition(
-	a indexedRequestAttribute, test keyComparisonKind, text string,
-) []indexableCondition {
+// singleCondition returns a one-element list with a condition for the policy
+// index, such as "the path starts with /api". In that example, a is the request
+// attribute ("path"), test is the comparison ("starts with"), and text is the
+// value ("/api"). The result is nil if adding a would exceed the limit on
+// distinct attributes.
+func (x *keyExtractor) singleCondition(a indexedAttribute, test keyComparisonKind, text string) []indexCondition {
 	id := requestAttributeID{a.kind, a.ipAddressKind, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
@@ -326,9 +319,9 @@ func (x *policyLookupKeyExtractor) newSingleValueCondition(
 		}
 		n = uint16(len(x.attributesSeen))
 		x.attributeIndexes[id] = n
-		x.attributesSeen, x.keyCountPerAttribute = append(x.attributesSeen, a), append(x.keyCountPerAttribute, 0)
+		x.attributesSeen, x.keyCounts = append(x.attributesSeen, a), append(x.keyCounts, 0)
 	}
-	x.keyCountPerAttribute[n]++
+	x.keyCounts[n]++
 	keys := x.arenaForKeys.alloc(1)
 	keys[0] = policyLookupKey{
 		attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test,
@@ -347,45 +340,41 @@ func hashKey(text string, seed uint32) uint32 {
 	return h ^ h>>15
 }
 
-func (x *policyLookupKeyExtractor) extractFromStringPattern(
-	a indexedRequestAttribute, p *Pattern,
-) []indexableCondition {
+func (x *keyExtractor) extractPattern(a indexedAttribute, p *Pattern) []indexCondition {
 	exactly, begins, ends := keyExact, keyPrefix, keySuffix
 	if p.ignoreCase {
 		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
 	}
 	switch p.matchOp {
 	case opExact:
-		if p.ignoreCase && len(p.textToMatch) > maxCaseInsensitiveLookupBytes {
-			return x.newSingleValueCondition(a, begins, p.textToMatch)
+		if p.ignoreCase && len(p.textToMatch) > maxFoldedBytes {
+			return x.singleCondition(a, begins, p.textToMatch)
 		}
-		return x.newSingleValueCondition(a, exactly, p.textToMatch)
+		return x.singleCondition(a, exactly, p.textToMatch)
 	case opPrefix:
-		return x.newPrefixOrSuffixCondition(a, begins, p.textToMatch)
+		return x.affixCondition(a, begins, p.textToMatch)
 	case opSuffix:
-		return x.newPrefixOrSuffixCondition(a, ends, p.textToMatch)
+		return x.affixCondition(a, ends, p.textToMatch)
 	case opRegex:
 		if p.regex.re != nil {
-			return x.newPrefixOrSuffixCondition(a, keyPrefix, p.regex.literalPrefix)
+			return x.affixCondition(a, keyPrefix, p.regex.literalPrefix)
 		}
-		return x.extractFromOrClause(len(p.regex.globs), func(i int) []indexableCondition {
+		return x.extractOr(len(p.regex.globs), func(i int) []indexCondition {
 			return x.extractFromGlob(a, &p.regex.globs[i])
 		})
 	}
 	return nil
 }
 
-// newPrefixOrSuffixCondition returns a condition for the policy index: "the
-// request attribute a starts with text" or "ends with text". test selects
-// between the two. The result is nil if text is empty, because every value
-// would meet the condition.
-func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
-	a indexedRequestAttribute, test keyComparisonKind, text string,
-) []indexableCondition {
+// affixCondition returns a condition for the policy index: "the request
+// attribute a starts with text" or "ends with text". test selects between the
+// two. The result is nil if text is empty, because every value would meet the
+// condition.
+func (x *keyExtractor) affixCondition(a indexedAttribute, test keyComparisonKind, text string) []indexCondition {
 	if text == "" {
 		return nil
 	}
-	return x.newSingleValueCondition(a, test, text)
+	return x.singleCondition(a, test, text)
 }
 
 // extractFromGlob returns necessary conditions for the request attribute a to
@@ -397,13 +386,13 @@ func (x *policyLookupKeyExtractor) newPrefixOrSuffixCondition(
 // spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?. These two conditions are extracted
 // only if a is filter state, whose values are read from certificates. A path is
 // controlled by the client and could contain /ns/ ten thousand times.
-func (x *policyLookupKeyExtractor) extractFromGlob(a indexedRequestAttribute, g *glob) []indexableCondition {
+func (x *keyExtractor) extractFromGlob(a indexedAttribute, g *glob) []indexCondition {
 	last := len(g.literals) - 1
 	if last == 0 {
-		return x.newSingleValueCondition(a, keyExact, g.literals[0])
+		return x.singleCondition(a, keyExact, g.literals[0])
 	}
-	all := append(x.newPrefixOrSuffixCondition(a, keyPrefix, g.literals[0]),
-		x.newPrefixOrSuffixCondition(a, keySuffix, g.literals[last])...)
+	all := append(x.affixCondition(a, keyPrefix, g.literals[0]),
+		x.affixCondition(a, keySuffix, g.literals[last])...)
 	if a.kind != attrFilterState {
 		return all
 	}
@@ -414,7 +403,7 @@ func (x *policyLookupKeyExtractor) extractFromGlob(a indexedRequestAttribute, g 
 		for i, literal := range g.literals {
 			if segment, ok := findPathSegmentAfter(literal, part.marker, i == last); ok {
 				all = append(all,
-					x.newSingleValueCondition(indexedRequestAttribute{kind: part.kind, name: a.name},
+					x.singleCondition(indexedAttribute{kind: part.kind, name: a.name},
 						keyExact, segment)...)
 				break
 			}
@@ -442,39 +431,37 @@ func findPathSegmentAfter(literal, marker string, endsValue bool) (string, bool)
 	return "", false
 }
 
-func (x *policyLookupKeyExtractor) valuesRequiredByURITemplate(t *Template) []indexableCondition {
-	a := indexedRequestAttribute{kind: attrPath}
-	if len(t.pathPrefixTokens) == 1 && !t.hasMultiSegmentWildcard && t.literalSuffix == "" {
-		return x.newSingleValueCondition(a, keyExact, t.pathPrefixTokens[0])
+func (x *keyExtractor) valuesRequiredByURITemplate(t *Template) []indexCondition {
+	a := indexedAttribute{kind: attrPath}
+	if len(t.pathPrefixTokens) == 1 && !t.multiSegment && t.literalSuffix == "" {
+		return x.singleCondition(a, keyExact, t.pathPrefixTokens[0])
 	}
 	// t.head always starts with a slash.
-	return append(x.newPrefixOrSuffixCondition(a, keyPrefix, t.pathPrefixTokens[0]),
-		x.newPrefixOrSuffixCondition(a, keySuffix, t.literalSuffix)...)
+	return append(x.affixCondition(a, keyPrefix, t.pathPrefixTokens[0]),
+		x.affixCondition(a, keySuffix, t.literalSuffix)...)
 }
 
-// extractFromMetadataMatcher returns lookup keys for the policy index from a
-// test on metadata, such as a JWT claim. The keys are the strings that the
-// metadata value must have to pass the test t. The clause m specifies where the
-// value is stored.
+// extractMetadata returns lookup keys for the policy index from a test on
+// metadata, such as a JWT claim. The keys are the strings that the metadata
+// value must have to pass the test t. The clause m specifies where the value is
+// stored.
 //
 // Only a string or a list of strings can be looked up, so a test on a nested
 // list yields no keys. topLevel is false if t applies to an element of a list.
-func (x *policyLookupKeyExtractor) extractFromMetadataMatcher(
-	m *MetadataIs, t ValueTest, topLevel bool,
-) []indexableCondition {
+func (x *keyExtractor) extractMetadata(m *MetadataIs, t ValueTest, topLevel bool) []indexCondition {
 	switch t := t.(type) {
 	case *ValueString:
-		return x.extractFromStringPattern(indexedRequestAttribute{
+		return x.extractPattern(indexedAttribute{
 			kind: attrMetadata, ipAddressKind: Address(m.From), name: metadataAttributeName(m),
 			clauseWithMetadataPath: m,
 		}, &t.Pattern)
 	case *ValueListHas:
 		if topLevel {
-			return x.extractFromMetadataMatcher(m, t.Element, false)
+			return x.extractMetadata(m, t.Element, false)
 		}
 	case ValueAnyOf:
-		return x.extractFromOrClause(len(t), func(i int) []indexableCondition {
-			return x.extractFromMetadataMatcher(m, t[i], topLevel)
+		return x.extractOr(len(t), func(i int) []indexCondition {
+			return x.extractMetadata(m, t[i], topLevel)
 		})
 	}
 	return nil

@@ -158,7 +158,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 		policies = append(policies, policyWithClauses(fmt.Sprint(i), newHeaderEqualsOneClause("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || few.indexedRequestAttributes != nil ||
+		mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil ||
 		enough.index == nil {
 		t.Errorf("index built for five policies = %v and for six = %v, want false and true",
 			few.index != nil, enough.index != nil)
@@ -174,7 +174,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWithClauses("p", c)), ordered} {
-				if got := s.indexedRequestAttributes != nil; got != (n == 10) {
+				if got := s.attributes != nil; got != (n == 10) {
 					t.Errorf("%d alternatives in %T: indexed = %v, want %v", n, c, got, n == 10)
 				}
 			}
@@ -187,7 +187,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 // policyLookupKey can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
-	x.attributesSeen, x.keyCountPerAttribute = make([]indexedRequestAttribute, 1<<15), make([]int, 1<<15)
+	x.attributesSeen, x.keyCounts = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
 	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
 		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {

@@ -9,8 +9,8 @@ import (
 // BenchmarkCrossover finds the list length at which an index lookup becomes
 // faster than a linear scan. It measures lists of policies and lists of
 // operands of an [Or] clause. In each list, only the last element matches the
-// request. The results are the basis for minIndexedPolicies,
-// minIndexedOrOperands and maxLinearScanGroupSize.
+// request. The results are the basis for minIndexedPolicies, minIndexedOperands
+// and maxScanSize.
 func BenchmarkCrossover(b *testing.B) {
 	get := &Header{Name: ":method", Pattern: Exact("GET")}
 	for _, c := range []struct {

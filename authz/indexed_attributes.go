@@ -8,10 +8,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// An indexedRequestAttribute identifies a request attribute that the policy
-// index looks up, such as the path or one header. The attribute's value depends
-// only on the request, not on the policy that tests it.
-type indexedRequestAttribute struct {
+// An indexedAttribute identifies a request attribute that the policy index
+// looks up, such as the path or one header. The attribute's value depends only
+// on the request, not on the policy that tests it.
+type indexedAttribute struct {
 	kind          requestAttributeKind
 	name          string  // lowercase header name or filter state key
 	ipAddressKind Address // for attrIPAddress
@@ -75,11 +75,10 @@ const (
 	ambiguousValue
 )
 
-// A requestAttributeCache holds the attribute values of one request, so that
-// each attribute is fetched, and each identity parsed, only once. Caches are
-// pooled.
-type requestAttributeCache struct {
-	attributes        []indexedRequestAttribute
+// A attributeCache holds the attribute values of one request, so that each
+// attribute is fetched, and each identity parsed, only once. Caches are pooled.
+type attributeCache struct {
+	attributes        []indexedAttribute
 	valuesByAttribute [maxIndexedAttributes]requestAttributeValues
 	multiValueBuffer  []string // backs all multi-valued attributes
 }
@@ -92,7 +91,7 @@ const maxPooledBufferCapacity = 64 << 10
 
 // release clears the request's values and returns c to pool, unless its buffer
 // has grown too large.
-func (c *requestAttributeCache) release(pool *sync.Pool) {
+func (c *attributeCache) release(pool *sync.Pool) {
 	if cap(c.multiValueBuffer) > maxPooledBufferCapacity {
 		return
 	}
@@ -110,7 +109,7 @@ func (c *requestAttributeCache) release(pool *sync.Pool) {
 // For a repeated header, the result depends on r. If one matching line is
 // enough (possibleMatch), all lines are returned. If every line must match
 // (certainMatch), the first line is sufficient.
-func (c *requestAttributeCache) valuesOfAttribute(
+func (c *attributeCache) valuesOfAttribute(
 	e *requestEvaluator, id uint8, r ambiguousInputMode,
 ) *requestAttributeValues {
 	v := &c.valuesByAttribute[id]
@@ -130,9 +129,7 @@ func (v *requestAttributeValues) setSingleValue(s string, ok bool) {
 	}
 }
 
-func (c *requestAttributeCache) loadAttribute(
-	e *requestEvaluator, a *indexedRequestAttribute, v *requestAttributeValues,
-) {
+func (c *attributeCache) loadAttribute(e *requestEvaluator, a *indexedAttribute, v *requestAttributeValues) {
 	switch a.kind {
 	case attrPath:
 		if path := e.requestPath(); path.parseState == pathUnambiguous {
@@ -167,7 +164,7 @@ func (c *requestAttributeCache) loadAttribute(
 			c.collectPeerCertificateNames(v, peer)
 		}
 	case attrMetadata:
-		switch kind := e.lookUpMetadataValueAtPath(a.clauseWithMetadataPath).GetKind().(type) {
+		switch kind := e.lookupMetadata(a.clauseWithMetadataPath).GetKind().(type) {
 		case *structpb.Value_StringValue:
 			v.setSingleValue(kind.StringValue, true)
 		case *structpb.Value_ListValue:
@@ -176,11 +173,10 @@ func (c *requestAttributeCache) loadAttribute(
 	}
 }
 
-// storeUniqueValuesFromBuffer sets v to the request attribute values that were
-// just appended to c.multiValueBuffer, beginning at the index start. It removes
-// duplicates, so that a header line that is repeated a thousand times is looked
-// up once.
-func (c *requestAttributeCache) storeUniqueValuesFromBuffer(v *requestAttributeValues, start int) {
+// storeUnique sets v to the request attribute values that were just appended to
+// c.multiValueBuffer, beginning at the index start. It removes duplicates, so
+// that a header line that is repeated a thousand times is looked up once.
+func (c *attributeCache) storeUnique(v *requestAttributeValues, start int) {
 	all := c.multiValueBuffer[start:]
 	slices.Sort(all)
 	v.valuesIfMultiple, v.noneOneOrMany = slices.Compact(all), multipleValues
@@ -190,18 +186,18 @@ func (c *requestAttributeCache) storeUniqueValuesFromBuffer(v *requestAttributeV
 // followed by the comma-joined value: for example "a", "b" and "a,b". The
 // policy index looks up all of these strings for rules that need only one of
 // them to match, such as DENY rules.
-func (c *requestAttributeCache) collectHeaderLines(v *requestAttributeValues, e *requestEvaluator, name string) {
+func (c *attributeCache) collectHeaderLines(v *requestAttributeValues, e *requestEvaluator, name string) {
 	start := len(c.multiValueBuffer)
-	lines, joined := e.allValuesOfRepeatedHeader(name)
+	lines, joined := e.headerValues(name)
 	c.multiValueBuffer = append(append(c.multiValueBuffer, lines...), joined)
-	c.storeUniqueValuesFromBuffer(v, start)
+	c.storeUnique(v, start)
 }
 
 // extractSPIFFEIDSegments finds every occurrence of marker in s, including
 // overlapping ones, and stores the path segment after each in v. For example,
 // it stores "shop" if s is spiffe://td/ns/shop/sa/web and marker is /ns/. In an
 // identity issued by Istio, the marker occurs only once.
-func (c *requestAttributeCache) extractSPIFFEIDSegments(v *requestAttributeValues, s, marker string) {
+func (c *attributeCache) extractSPIFFEIDSegments(v *requestAttributeValues, s, marker string) {
 	at := strings.Index(s, marker)
 	if at < 0 {
 		return
@@ -216,7 +212,7 @@ func (c *requestAttributeCache) extractSPIFFEIDSegments(v *requestAttributeValue
 		segment, rest = pathSegmentAfterMarker(rest[at:], marker)
 		c.multiValueBuffer = append(c.multiValueBuffer, segment)
 	}
-	c.storeUniqueValuesFromBuffer(v, start)
+	c.storeUnique(v, start)
 }
 
 // pathSegmentAfterMarker parses s, the part of a SPIFFE ID that starts with a
@@ -229,20 +225,20 @@ func pathSegmentAfterMarker(s, marker string) (segment, rest string) {
 	return segment, rest
 }
 
-func (c *requestAttributeCache) collectPeerCertificateNames(v *requestAttributeValues, p *Peer) {
+func (c *attributeCache) collectPeerCertificateNames(v *requestAttributeValues, p *Peer) {
 	start := len(c.multiValueBuffer)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.URISANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.DNSSANs...)
 	c.multiValueBuffer = append(c.multiValueBuffer, p.Subject)
-	c.storeUniqueValuesFromBuffer(v, start)
+	c.storeUnique(v, start)
 }
 
-func (c *requestAttributeCache) collectMetadataListStrings(v *requestAttributeValues, list *structpb.ListValue) {
+func (c *attributeCache) collectMetadataListStrings(v *requestAttributeValues, list *structpb.ListValue) {
 	start := len(c.multiValueBuffer)
 	for _, element := range list.GetValues() {
 		if text, ok := element.GetKind().(*structpb.Value_StringValue); ok {
 			c.multiValueBuffer = append(c.multiValueBuffer, text.StringValue)
 		}
 	}
-	c.storeUniqueValuesFromBuffer(v, start)
+	c.storeUnique(v, start)
 }

@@ -48,16 +48,16 @@ func (e *requestEvaluator) matchMetadata(c *MetadataIs, r ambiguousInputMode) bo
 		// in that case.
 		return false
 	}
-	v := e.lookUpMetadataValueAtPath(c)
+	v := e.lookupMetadata(c)
 	if c.Invert {
 		return !metadataValuePassesTest(c.Value, v, r.opposite())
 	}
 	return metadataValuePassesTest(c.Value, v, r)
 }
 
-// lookUpMetadataValueAtPath returns the metadata value at c.Path, or nil if the
-// path does not exist.
-func (e *requestEvaluator) lookUpMetadataValueAtPath(c *MetadataIs) *structpb.Value {
+// lookupMetadata returns the metadata value at c.Path, or nil if the path does
+// not exist.
+func (e *requestEvaluator) lookupMetadata(c *MetadataIs) *structpb.Value {
 	if e.request.Metadata == nil {
 		return nil
 	}
@@ -113,8 +113,8 @@ func metadataValuePassesTest(t ValueTest, v *structpb.Value, r ambiguousInputMod
 	return r == possibleMatch // fail closed; see matchClause
 }
 
-func validateAndCopyValueMatcher(t ValueTest) (ValueTest, error) {
-	if isNilOrNilPointer(t) {
+func copyValueMatcher(t ValueTest) (ValueTest, error) {
+	if isNil(t) {
 		return nil, errors.New("metadata: value test is nil")
 	}
 	switch t := t.(type) {
@@ -127,12 +127,12 @@ func validateAndCopyValueMatcher(t ValueTest) (ValueTest, error) {
 	case ValueNumberExact, ValueBool, ValueNull, ValuePresent:
 		return t, nil
 	case *ValueListHas:
-		element, err := validateAndCopyValueMatcher(t.Element)
+		element, err := copyValueMatcher(t.Element)
 		return &ValueListHas{element}, err
 	case ValueAnyOf:
 		c := make(ValueAnyOf, 0, len(t))
 		for _, test := range t {
-			test, err := validateAndCopyValueMatcher(test)
+			test, err := copyValueMatcher(test)
 			if err != nil {
 				return nil, err
 			}

@@ -55,18 +55,18 @@ import "net/netip"
 // The index uses table lookups only to rule out policies that cannot match. The
 // remaining policies are evaluated in full.
 type policyLookupIndex struct {
-	policies            []compiledPolicy // either this or alternatives is set
-	operandsOfIndexedOr []Clause
-	root                *policyLookupTreeNode
-	policyGroups        []policyGroupWithSameKey
+	policies     []compiledPolicy // either this or alternatives is set
+	operands     []Clause
+	root         *policyLookupTreeNode
+	policyGroups []policyGroup
 }
 
 // A policyLookupTreeNode is a node in the lookup tree of a policy index. It
 // groups policies (or the operands of an Or clause) by attribute values, such
 // as paths, that a request must have to match them.
 type policyLookupTreeNode struct {
-	lookupTables           []policyLookupTable
-	policiesToScanLinearly []int32 // members without a usable key, in order
+	lookupTables []policyLookupTable
+	scanned      []int32 // members without a usable key, in order
 }
 
 // A policyLookupTable maps the values of one request attribute to the policies
@@ -75,43 +75,42 @@ type policyLookupTreeNode struct {
 // index of an [Or] clause, the table refers to the clause's operands instead of
 // policies.
 type policyLookupTable struct {
-	requestAttributeIndex  uint8 // index into PolicySet.indexedRequestAttributes
-	matchType              keyComparisonKind
-	earliestPolicyPosition int32 // lowest member position in the table
-	// maxKeyLength is the length of the longest key in policiesByExactValue.
-	// Longer values are not looked up.
+	attribute uint8 // index into PolicySet.attributes
+	matchType keyComparisonKind
+	earliest  int32 // lowest member position in the table
+	// maxKeyLength is the length of the longest key in exact. Longer values are
+	// not looked up.
 	maxKeyLength int
 
-	policiesByExactValue     map[string]policyOrGroupIndex // for keyExact and keyExactIgnoreCase
-	policiesByPrefixOrSuffix *prefixOrSuffixTable          // for prefix and suffix keys
-	cidrRanges               *cidrTable                    // for keyCIDR
-	entriesByPort            map[uint16]policyOrGroupIndex // for keyPort
+	exact         map[string]indexRef // for keyExact and keyExactIgnoreCase
+	affixes       *affixTable         // for prefix and suffix keys
+	cidrRanges    *cidrTable          // for keyCIDR
+	entriesByPort map[uint16]indexRef // for keyPort
 }
 
-// A policyOrGroupIndex refers to the policies that require one attribute value,
-// such as the path /a. It is the value type of the lookup tables in a policy
-// index.
+// A indexRef refers to the policies that require one attribute value, such as
+// the path /a. It is the value type of the lookup tables in a policy index.
 //
 // An entry e >= 0 refers to the single policy with index e. An entry e < 0
 // refers to several policies, which are listed in
 // policyLookupIndex.policyGroups[^e]. In the index of an [Or] clause, entries
 // refer to the clause's operands instead.
-type policyOrGroupIndex int32
+type indexRef int32
 
-// A policyGroupWithSameKey lists the policies that require the same attribute
-// value, such as the same path. A small group is scanned in order. A large
-// group has a child node that subdivides it by another attribute. In the index
-// of an [Or] clause, a group lists the clause's operands instead of policies.
-type policyGroupWithSameKey struct {
-	minPolicyIndex      int32
-	sortedPolicyIndexes []int32 // in ascending order
-	childNode           *policyLookupTreeNode
+// A policyGroup lists the policies that require the same attribute value, such
+// as the same path. A small group is scanned in order. A large group has a
+// child node that subdivides it by another attribute. In the index of an [Or]
+// clause, a group lists the clause's operands instead of policies.
+type policyGroup struct {
+	minPolicyIndex int32
+	positions      []int32 // in ascending order
+	childNode      *policyLookupTreeNode
 }
 
-// maxCaseInsensitiveLookupBytes is the length in bytes of the longest string
-// that the policy index can look up by case-insensitive exact match. It is
-// enough for any host name, which has at most 253 bytes.
-const maxCaseInsensitiveLookupBytes = 256
+// maxFoldedBytes is the length in bytes of the longest string that the policy
+// index can look up by case-insensitive exact match. It is enough for any host
+// name, which has at most 253 bytes.
+const maxFoldedBytes = 256
 
 // firstMatch returns the index of the first policy in x that matches the
 // request, or the number of policies if none matches. If x indexes an [Or]
@@ -123,19 +122,19 @@ const maxCaseInsensitiveLookupBytes = 256
 // has cost twice as much as a linear scan, firstMatch therefore evaluates the
 // policies in order instead.
 func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r ambiguousInputMode) int32 {
-	end := int32(max(len(x.policies), len(x.operandsOfIndexedOr)))
-	outer := e.remainingIndexSearchSteps
-	e.remainingIndexSearchSteps = 2 * int(end)
+	end := int32(max(len(x.policies), len(x.operands)))
+	outer := e.stepsLeft
+	e.stepsLeft = 2 * int(end)
 	bestPosition := x.searchNode(e, x.root, end, r)
-	if e.remainingIndexSearchSteps < 0 {
+	if e.stepsLeft < 0 {
 		for position := range bestPosition {
-			if x.nthPolicyMatchesRequest(e, position, r) {
+			if x.matchesAt(e, position, r) {
 				bestPosition = position
 				break
 			}
 		}
 	}
-	e.remainingIndexSearchSteps = outer
+	e.stepsLeft = outer
 	return bestPosition
 }
 
@@ -150,36 +149,35 @@ func (x *policyLookupIndex) searchNode(
 	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	for i := range n.lookupTables {
-		if t := &n.lookupTables[i]; t.earliestPolicyPosition < bestPosition {
+		if t := &n.lookupTables[i]; t.earliest < bestPosition {
 			bestPosition = x.searchTable(e, t, bestPosition, r)
 		}
 	}
-	return x.scanPoliciesForFirstMatch(e, n.policiesToScanLinearly, bestPosition, r)
+	return x.scan(e, n.scanned, bestPosition, r)
 }
 
-func (x *policyLookupIndex) scanPoliciesForFirstMatch(
+func (x *policyLookupIndex) scan(
 	e *requestEvaluator, members []int32, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	for _, position := range members {
 		if position >= bestPosition || e.indexSearchBudgetExhausted() {
 			break
 		}
-		if x.nthPolicyMatchesRequest(e, position, r) {
+		if x.matchesAt(e, position, r) {
 			return position
 		}
 	}
 	return bestPosition
 }
 
-// nthPolicyMatchesRequest reports whether the request matches
-// x.policies[position]. If x indexes an [Or] clause, it tests
-// x.operandsOfIndexedOr[position] instead.
+// matchesAt reports whether the request matches x.policies[position]. If x
+// indexes an [Or] clause, it tests x.operands[position] instead.
 //
 // r specifies how an operand treats ambiguous attributes, such as a repeated
 // header. A policy has its own setting and ignores r.
-func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, position int32, r ambiguousInputMode) bool {
-	if x.operandsOfIndexedOr != nil {
-		return e.matchClause(x.operandsOfIndexedOr[position], r)
+func (x *policyLookupIndex) matchesAt(e *requestEvaluator, position int32, r ambiguousInputMode) bool {
+	if x.operands != nil {
+		return e.matchClause(x.operands[position], r)
 	}
 	return e.matchPolicy(&x.policies[position])
 }
@@ -188,18 +186,18 @@ func (x *policyLookupIndex) nthPolicyMatchesRequest(e *requestEvaluator, positio
 // index search, and reports whether the budget is exceeded. If so, the search
 // must stop, and policyLookupIndex.firstMatch falls back to a linear scan.
 func (e *requestEvaluator) indexSearchBudgetExhausted() bool {
-	e.remainingIndexSearchSteps--
-	return e.remainingIndexSearchSteps < 0
+	e.stepsLeft--
+	return e.stepsLeft < 0
 }
 
-func (x *policyLookupIndex) findFirstMatchInTableEntry(
-	e *requestEvaluator, to policyOrGroupIndex, bestPosition int32, r ambiguousInputMode,
+func (x *policyLookupIndex) searchEntry(
+	e *requestEvaluator, to indexRef, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	if e.indexSearchBudgetExhausted() {
 		return bestPosition
 	}
 	if to >= 0 {
-		if int32(to) < bestPosition && x.nthPolicyMatchesRequest(e, int32(to), r) {
+		if int32(to) < bestPosition && x.matchesAt(e, int32(to), r) {
 			return int32(to)
 		}
 		return bestPosition
@@ -211,7 +209,7 @@ func (x *policyLookupIndex) findFirstMatchInTableEntry(
 	case g.childNode != nil:
 		return x.searchNode(e, g.childNode, bestPosition, r)
 	}
-	return x.scanPoliciesForFirstMatch(e, g.sortedPolicyIndexes, bestPosition, r)
+	return x.scan(e, g.positions, bestPosition, r)
 }
 
 func (x *policyLookupIndex) searchTable(
@@ -223,46 +221,45 @@ func (x *policyLookupIndex) searchTable(
 	case keyPort:
 		return x.searchPort(e, t, bestPosition, r)
 	}
-	v := e.attributeCache.valuesOfAttribute(e, t.requestAttributeIndex, r)
+	v := e.attributeCache.valuesOfAttribute(e, t.attribute, r)
 	switch v.noneOneOrMany {
 	case noValue:
 	case ambiguousValue:
-		e.remainingIndexSearchSteps = -1 // force a linear scan; see firstMatch
+		e.stepsLeft = -1 // force a linear scan; see firstMatch
 	case multipleValues:
 		for _, value := range v.valuesIfMultiple {
-			bestPosition = x.findFirstPolicyForString(e, t, value, bestPosition, r)
+			bestPosition = x.searchString(e, t, value, bestPosition, r)
 		}
 	default:
-		bestPosition = x.findFirstPolicyForString(e, t, v.firstValue, bestPosition, r)
+		bestPosition = x.searchString(e, t, v.firstValue, bestPosition, r)
 	}
 	return bestPosition
 }
 
-func (x *policyLookupIndex) findFirstPolicyForString(
+func (x *policyLookupIndex) searchString(
 	e *requestEvaluator, t *policyLookupTable, v string, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	switch t.matchType {
 	case keyExact:
 		if len(v) <= t.maxKeyLength {
-			if to, ok := t.policiesByExactValue[v]; ok {
-				return x.findFirstMatchInTableEntry(e, to, bestPosition, r)
+			if to, ok := t.exact[v]; ok {
+				return x.searchEntry(e, to, bestPosition, r)
 			}
 		}
 	case keyExactIgnoreCase:
 		if len(v) <= t.maxKeyLength {
-			var lower [maxCaseInsensitiveLookupBytes]byte
+			var lower [maxFoldedBytes]byte
 			for i := range len(v) {
 				lower[i] = lowerByte(v[i])
 			}
-			if to, ok := t.policiesByExactValue[string(lower[:len(v)])]; ok {
-				return x.findFirstMatchInTableEntry(e, to, bestPosition, r)
+			if to, ok := t.exact[string(lower[:len(v)])]; ok {
+				return x.searchEntry(e, to, bestPosition, r)
 			}
 		}
 	default:
-		for i := t.policiesByPrefixOrSuffix.longestMatch(
-			v); i >= 0; i = t.policiesByPrefixOrSuffix.parentIndexOfEachKey[i] {
-			bestPosition = x.findFirstMatchInTableEntry(e, t.policiesByPrefixOrSuffix.policiesByKeyIndex[i],
-				bestPosition, r)
+		for i := t.affixes.longestMatch(
+			v); i >= 0; i = t.affixes.parents[i] {
+			bestPosition = x.searchEntry(e, t.affixes.policiesByKeyIndex[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -278,30 +275,30 @@ func (x *policyLookupIndex) findFirstPolicyForString(
 func (x *policyLookupIndex) searchAddress(
 	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
 ) int32 {
-	of := e.attributeCache.attributes[t.requestAttributeIndex].ipAddressKind
+	of := e.attributeCache.attributes[t.attribute].ipAddressKind
 	if addr := e.requestAddress(of); addr.IsValid() {
-		bestPosition = x.firstMatchByIPAddress(e, t, addr, bestPosition, r)
+		bestPosition = x.searchByAddress(e, t, addr, bestPosition, r)
 	} else if r == possibleMatch {
 		for _, to := range t.cidrRanges.policiesByCIDRIndex {
-			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	}
 	if also := e.secondClientIPForDenyRules(of, r); also.IsValid() {
-		bestPosition = x.firstMatchByIPAddress(e, t, also, bestPosition, r)
+		bestPosition = x.searchByAddress(e, t, also, bestPosition, r)
 	}
 	return bestPosition
 }
 
-func (x *policyLookupIndex) firstMatchByIPAddress(
+func (x *policyLookupIndex) searchByAddress(
 	e *requestEvaluator, t *policyLookupTable, addr netip.Addr, bestPosition int32, r ambiguousInputMode,
 ) int32 {
 	addr = addr.WithZone("")
 	for i := t.cidrRanges.smallestContainingRange(addr); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-		bestPosition = x.findFirstMatchInTableEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
+		bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
 	}
 	if addr.Is4In6() { // may also match IPv4 ranges
 		for i := t.cidrRanges.smallestContainingRange(addr.Unmap()); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-			bestPosition = x.findFirstMatchInTableEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
+			bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
 		}
 	}
 	return bestPosition
@@ -319,28 +316,28 @@ func (x *policyLookupIndex) searchPort(
 ) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
-			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	} else if r == possibleMatch {
 		for _, to := range t.entriesByPort {
-			bestPosition = x.findFirstMatchInTableEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, r)
 		}
 	}
 	return bestPosition
 }
 
-// An orClauseWithLookupIndex is an [Or] clause with a lookup index that avoids
-// testing every operand. Compile uses it for clauses with many operands, such
-// as a list of ten thousand principals.
-type orClauseWithLookupIndex struct {
+// An indexedOr is an [Or] clause with a lookup index that avoids testing every
+// operand. Compile uses it for clauses with many operands, such as a list of
+// ten thousand principals.
+type indexedOr struct {
 	Or
 	indexOverOperands *policyLookupIndex
 }
 
-func (*orClauseWithLookupIndex) implementsClause() {}
+func (*indexedOr) implementsClause() {}
 
-func (c *orClauseWithLookupIndex) matchesRequest(e *requestEvaluator, r ambiguousInputMode) bool {
-	if e.attributeCache == nil || r == possibleMatch && e.policySet.isClientIdentityUndetermined(e.request) {
+func (c *indexedOr) matchesRequest(e *requestEvaluator, r ambiguousInputMode) bool {
+	if e.attributeCache == nil || r == possibleMatch && e.policySet.identityUndetermined(e.request) {
 		return e.matchClause(c.Or, r)
 	}
 	return int(c.indexOverOperands.firstMatch(e, r)) < len(c.Or)

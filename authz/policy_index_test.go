@@ -162,7 +162,7 @@ func (w largePolicySetGenerator) randomOrClause() Clause {
 	case 0:
 		n = 0
 	case 1:
-		n = minIndexedOrOperands + w.IntN(8)
+		n = minIndexedOperands + w.IntN(8)
 	}
 	var all Or
 	for range n {
@@ -281,7 +281,7 @@ func compileRulesWithEachAction(rules []Rule) []*PolicySet {
 func decideWithoutIndex(s *PolicySet, r *Request) Decision {
 	e := s.newEvaluation(r)
 	if at := s.firstMatchLinear(&e); at < len(s.policies) {
-		return s.policies[at].decisionIfPolicyMatches
+		return s.policies[at].onMatch
 	}
 	return s.defaultDecision
 }
@@ -331,14 +331,14 @@ func TestIndexMatchesLinearEvaluation(t *testing.T) {
 }
 
 // TestIndexFindsLongCaseInsensitiveKeys verifies that case-insensitive lookups
-// also work for keys and values longer than maxCaseInsensitiveLookupBytes, the
-// size of the stack buffer.
+// also work for keys and values longer than maxFoldedBytes, the size of the
+// stack buffer.
 func TestIndexFindsLongCaseInsensitiveKeys(t *testing.T) {
-	long := strings.Repeat("a.B", maxCaseInsensitiveLookupBytes)
+	long := strings.Repeat("a.B", maxFoldedBytes)
 	var policies []Policy
 	for i, text := range []string{
-		long, long[1:], long + "c", long[:maxCaseInsensitiveLookupBytes], long[:maxCaseInsensitiveLookupBytes-1],
-		long[:maxCaseInsensitiveLookupBytes+1], "x",
+		long, long[1:], long + "c", long[:maxFoldedBytes], long[:maxFoldedBytes-1],
+		long[:maxFoldedBytes+1], "x",
 	} {
 		policies = append(policies, Policy{
 			fmt.Sprint("p", i), []Clause{&Header{Name: "host", Pattern: Exact(text).IgnoreCase()}}, []Clause{Always{}},
@@ -375,8 +375,8 @@ func TestPoliciesOnUnindexedAttributesAreFound(t *testing.T) {
 		headers[name] = []string{"9"}
 	}
 	s := mustCompileSet(Allow, policies...)
-	if len(s.indexedRequestAttributes) != maxIndexedAttributes {
-		t.Errorf("%d attributes are indexed, want %v", len(s.indexedRequestAttributes), maxIndexedAttributes)
+	if len(s.attributes) != maxIndexedAttributes {
+		t.Errorf("%d attributes are indexed, want %v", len(s.attributes), maxIndexedAttributes)
 	}
 	for _, p := range policies {
 		h := p.Permissions[0].(*Header)
@@ -464,20 +464,20 @@ func FuzzIndexedIsPlain(f *testing.F) {
 	})
 }
 
-// TestPrefixTable verifies that a prefixOrSuffixTable finds exactly the keys
-// that are prefixes or suffixes of a value.
+// TestPrefixTable verifies that a affixTable finds exactly the keys that are
+// prefixes or suffixes of a value.
 func TestPrefixTable(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]policyOrGroupIndex{}
+		keys := map[string]indexRef{}
 		for i := range w.IntN(12) {
-			keys[gen.randomWordOrSubstring(samplePaths)] = policyOrGroupIndex(i)
+			keys[gen.randomWordOrSubstring(samplePaths)] = indexRef(i)
 		}
 		v := gen.randomWordOrSubstring(samplePaths) + gen.randomWordOrSubstring(samplePaths)
 		for _, backward := range []bool{false, true} {
 			p := newPrefixTable(keys, false, backward)
 			var got, want []string
-			for i := p.longestMatch(v); i >= 0; i = p.parentIndexOfEachKey[i] {
+			for i := p.longestMatch(v); i >= 0; i = p.parents[i] {
 				got = append(got, p.keys[i])
 				if p.policiesByKeyIndex[i] != keys[p.keys[i]] {
 					return fmt.Sprintf("%q leads elsewhere", p.keys[i])
@@ -500,9 +500,9 @@ func TestPrefixTable(t *testing.T) {
 func TestCIDRTable(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
 		gen := largePolicySetGenerator{w}
-		keys := map[string]policyOrGroupIndex{}
+		keys := map[string]indexRef{}
 		for i := range w.IntN(12) {
-			keys[encodeCIDR(gen.randomCIDR().Masked())] = policyOrGroupIndex(i)
+			keys[encodeCIDR(gen.randomCIDR().Masked())] = indexRef(i)
 		}
 		tree, addr := newCIDRTable(keys), gen.randomAddr().WithZone("")
 		found := map[string]bool{}

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// A prefixOrSuffixTable stores a set of strings (keys) and finds all keys that
-// are prefixes of a given value. For example, /api/v2 matches the keys / and
-// /api. If isSuffixTable is set, the table finds suffixes instead.
+// A affixTable stores a set of strings (keys) and finds all keys that are
+// prefixes of a given value. For example, /api/v2 matches the keys / and /api.
+// If isSuffixTable is set, the table finds suffixes instead.
 //
 // The keys are sorted. Each key links to its parent, the longest other key that
 // is its prefix:
@@ -21,18 +21,18 @@ import (
 // value. Every matching key is a prefix of that last key, so the parent links
 // lead to all matches. The table is equivalent to a trie without intermediate
 // nodes, and uses 20 bytes per key.
-type prefixOrSuffixTable struct {
-	keys                 []string
-	parentIndexOfEachKey []int32 // -1 if no other key is a prefix
-	policiesByKeyIndex   []policyOrGroupIndex
-	ignoreCase           bool // keys are lowercase; values are folded
-	isSuffixTable        bool // compare keys and values from the end
+type affixTable struct {
+	keys               []string
+	parents            []int32 // -1 if no other key is a prefix
+	policiesByKeyIndex []indexRef
+	ignoreCase         bool // keys are lowercase; values are folded
+	isSuffixTable      bool // compare keys and values from the end
 }
 
-func newPrefixTable(entries map[string]policyOrGroupIndex, fold, backward bool) *prefixOrSuffixTable {
-	p := &prefixOrSuffixTable{
-		keys: make([]string, 0, len(entries)), parentIndexOfEachKey: make([]int32, len(entries)),
-		policiesByKeyIndex: make([]policyOrGroupIndex, len(entries)),
+func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTable {
+	p := &affixTable{
+		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)),
+		policiesByKeyIndex: make([]indexRef, len(entries)),
 		ignoreCase:         fold, isSuffixTable: backward,
 	}
 	for text := range entries {
@@ -42,15 +42,15 @@ func newPrefixTable(entries map[string]policyOrGroupIndex, fold, backward bool) 
 	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
 		for open >= 0 && !p.valueMatchesKey(text, p.keys[open]) {
-			open = p.parentIndexOfEachKey[open]
+			open = p.parents[open]
 		}
-		p.parentIndexOfEachKey[i], p.policiesByKeyIndex[i] = open, entries[text]
+		p.parents[i], p.policiesByKeyIndex[i] = open, entries[text]
 		open = int32(i)
 	}
 	return p
 }
 
-func (p *prefixOrSuffixTable) compareKeysForSorting(a, b string) int {
+func (p *affixTable) compareKeysForSorting(a, b string) int {
 	if !p.isSuffixTable {
 		return strings.Compare(a, b)
 	}
@@ -62,7 +62,7 @@ func (p *prefixOrSuffixTable) compareKeysForSorting(a, b string) int {
 	return len(a) - len(b)
 }
 
-func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
+func (p *affixTable) valueMatchesKey(s, with string) bool {
 	if p.isSuffixTable {
 		return strings.HasSuffix(s, with)
 	}
@@ -72,19 +72,19 @@ func (p *prefixOrSuffixTable) valueMatchesKey(s, with string) bool {
 // longestMatch returns the index in p.keys of the longest key that is a prefix
 // of v, or -1 if there is none. If p.isSuffixTable is set, it looks for a
 // suffix instead. To find the shorter matching keys, follow the links in
-// p.parentIndexOfEachKey from the result.
+// p.parents from the result.
 //
 // The binary search avoids comparing bytes again. If the keys at both ends of
 // the search range start with the same n bytes as v, so does every key between
 // them.
-func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
+func (p *affixTable) longestMatch(v string) int32 {
 	from, to := 0, len(p.keys) // keys[:from] <= v < keys[to:]
 	sharedFrom, sharedTo := 0, 0
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := p.keys[middle]
 		n := p.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.nthByteFromStartOrEnd(text, n) < p.nthByteWithCaseFolding(v, n) {
+		if n == len(text) || n < len(v) && p.byteAt(text, n) < p.foldedByteAt(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
@@ -92,7 +92,7 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 	}
 	i := int32(from) - 1
 	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.parentIndexOfEachKey[i]
+		i = p.parents[i]
 	}
 	return i
 }
@@ -100,7 +100,7 @@ func (p *prefixOrSuffixTable) longestMatch(v string) int32 {
 // commonPrefixOrSuffixLen returns the length of the common prefix (or suffix)
 // of the key text and the value v. The first n bytes are already known to be
 // equal.
-func (p *prefixOrSuffixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
+func (p *affixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
 	least := min(len(text), len(v))
 	if !p.ignoreCase && !p.isSuffixTable { // the common case
 		for n < least && text[n] == v[n] {
@@ -108,21 +108,21 @@ func (p *prefixOrSuffixTable) commonPrefixOrSuffixLen(text, v string, n int) int
 		}
 		return n
 	}
-	for n < least && p.nthByteFromStartOrEnd(text, n) == p.nthByteWithCaseFolding(v, n) {
+	for n < least && p.byteAt(text, n) == p.foldedByteAt(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *prefixOrSuffixTable) nthByteFromStartOrEnd(s string, n int) byte {
+func (p *affixTable) byteAt(s string, n int) byte {
 	if p.isSuffixTable {
 		n = len(s) - 1 - n
 	}
 	return s[n]
 }
 
-func (p *prefixOrSuffixTable) nthByteWithCaseFolding(s string, n int) byte {
-	b := p.nthByteFromStartOrEnd(s, n)
+func (p *affixTable) foldedByteAt(s string, n int) byte {
+	b := p.byteAt(s, n)
 	if p.ignoreCase {
 		b = lowerByte(b)
 	}

@@ -35,11 +35,11 @@ func expandCaseFolding(expr string) (string, error) {
 // It reads the expression token by token, following the grammar of
 // regexp/syntax.
 type regexIgnoreCaseRewriter struct {
-	remainingExpr          string
-	out                    strings.Builder
-	inCaseInsensitiveScope bool   // (?i) is in effect
-	savedIgnoreCaseFlags   []bool // inCaseInsensitiveScope from before each open group
-	sawIgnoreCaseFlag      bool
+	remainingExpr     string
+	out               strings.Builder
+	ignoreCase        bool   // (?i) is in effect
+	savedFlags        []bool // ignoreCase from before each open group
+	sawIgnoreCaseFlag bool
 }
 
 func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {
@@ -52,19 +52,18 @@ func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {
 			f.copyBytes(n)
 			return nil
 		}
-		return f.rewriteNextCharacter(n)
+		return f.rewriteNext(n)
 	case s[0] == '[':
-		return f.rewriteNextCharacter(charClassLen(s))
+		return f.rewriteNext(charClassLen(s))
 	case s[0] == '(':
 		f.parseGroupOpenOrFlags()
 	case s[0] == ')':
-		if last := len(f.savedIgnoreCaseFlags) - 1; last >= 0 {
-			f.inCaseInsensitiveScope, f.savedIgnoreCaseFlags = f.savedIgnoreCaseFlags[last],
-				f.savedIgnoreCaseFlags[:last]
+		if last := len(f.savedFlags) - 1; last >= 0 {
+			f.ignoreCase, f.savedFlags = f.savedFlags[last], f.savedFlags[:last]
 		}
 		f.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
-		return f.rewriteNextCharacter(1)
+		return f.rewriteNext(1)
 	default:
 		_, n := utf8.DecodeRuneInString(s)
 		f.copyBytes(n)
@@ -78,12 +77,12 @@ func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
 	f.remainingExpr = f.remainingExpr[n:]
 }
 
-// rewriteNextCharacter moves the next n bytes of the regular expression to the
-// output. Those bytes must match exactly one character: they are a letter (n is
-// 1), an escape or a character class. If the flag (?i) is active, they are
-// replaced with a class that contains both cases, such as "[aA]" for "a".
-func (f *regexIgnoreCaseRewriter) rewriteNextCharacter(n int) error {
-	if !f.inCaseInsensitiveScope {
+// rewriteNext moves the next n bytes of the regular expression to the output.
+// Those bytes must match exactly one character: they are a letter (n is 1), an
+// escape or a character class. If the flag (?i) is active, they are replaced
+// with a class that contains both cases, such as "[aA]" for "a".
+func (f *regexIgnoreCaseRewriter) rewriteNext(n int) error {
+	if !f.ignoreCase {
 		f.copyBytes(n)
 		return nil
 	}
@@ -122,26 +121,26 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 // method tracks whether case-insensitive matching is active.
 func (f *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
+		f.savedFlags = append(f.savedFlags, f.ignoreCase)
 		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
 		return
 	}
 	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
+		f.savedFlags = append(f.savedFlags, f.ignoreCase)
 		f.copyBytes(1)
 		return
 	}
 	on, off, _ := strings.Cut(flags[:n], "-")
 	if flags[n] == ':' {
-		f.savedIgnoreCaseFlags = append(f.savedIgnoreCaseFlags, f.inCaseInsensitiveScope)
+		f.savedFlags = append(f.savedFlags, f.ignoreCase)
 	}
 	switch {
 	case strings.Contains(off, "i"):
-		f.inCaseInsensitiveScope = false
+		f.ignoreCase = false
 	case strings.Contains(on, "i"):
-		f.inCaseInsensitiveScope, f.sawIgnoreCaseFlag = true, true
+		f.ignoreCase, f.sawIgnoreCaseFlag = true, true
 	}
 	f.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
 	if off = strings.ReplaceAll(off, "i", ""); off != "" {

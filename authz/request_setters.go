@@ -33,10 +33,10 @@ func (r *Request) SetIdentity(identity string) error {
 		}
 	}
 	other := r.FilterState
-	if previous, ok := other.(filterStateWithPeerIdentity); ok {
+	if previous, ok := other.(peerFilterState); ok {
 		other = previous.fallbackFilterState
 	}
-	r.FilterState, r.PeerUnknown = filterStateWithPeerIdentity{identity, other}, identity == ""
+	r.FilterState, r.PeerUnknown = peerFilterState{identity, other}, identity == ""
 	return err
 }
 
@@ -53,12 +53,12 @@ func isSPIFFEID(id string) bool {
 		})
 }
 
-type filterStateWithPeerIdentity struct {
+type peerFilterState struct {
 	clientSPIFFEID      string
 	fallbackFilterState FilterState
 }
 
-func (s filterStateWithPeerIdentity) FilterState(key string) (string, bool) {
+func (s peerFilterState) FilterState(key string) (string, bool) {
 	if key == PeerPrincipal {
 		return s.clientSPIFFEID, s.clientSPIFFEID != ""
 	}
@@ -115,12 +115,12 @@ func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 	return r.Peer != nil && (s.identityFromPeerCertificate || r.FilterState == nil)
 }
 
-// isClientIdentityUndetermined reports whether the client of r has an
-// undetermined identity, as opposed to being anonymous. Policies must then
-// assume that it could be any identity. That is the case if r.PeerUnknown is
-// set or the SPIFFE ID in the client's certificate is ambiguous. The result is
-// irrelevant if the filter state has a [PeerPrincipal].
-func (s *PolicySet) isClientIdentityUndetermined(r *Request) bool {
+// identityUndetermined reports whether the client of r has an undetermined
+// identity, as opposed to being anonymous. Policies must then assume that it
+// could be any identity. That is the case if r.PeerUnknown is set or the SPIFFE
+// ID in the client's certificate is ambiguous. The result is irrelevant if the
+// filter state has a [PeerPrincipal].
+func (s *PolicySet) identityUndetermined(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown
 	}

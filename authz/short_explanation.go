@@ -40,17 +40,17 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
 	}
-	first := s.indexOfFirstMatchingPolicy(r)
+	first := s.firstMatch(r)
 	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
 	e := s.newEvaluation(r)
-	e.maxValuesListedPerMismatch = maxListedAlternatives
-	defer e.releaseHeaderBuffers()
+	e.maxListedValues = maxListedAlternatives
+	defer e.releaseHeaders()
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision, w.Looked = p.decisionIfPolicyMatches, 1
+		w.Decision, w.Looked = p.onMatch, 1
 		w.Policy = PolicyExplanation{
-			Policy: p.name, Source: p.decisionIfPolicyMatches.Source,
-			Action: p.decisionIfPolicyMatches.Action, Matched: true,
+			Policy: p.name, Source: p.onMatch.Source,
+			Action: p.onMatch.Action, Matched: true,
 		}
 		if size, ok := p.countLeafClauses(maxClauses); ok {
 			w.Spent = size
@@ -71,7 +71,7 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		if d := countClausesPreventingMatch(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
-				Policy: p.name, Source: p.decisionIfPolicyMatches.Source, Action: p.decisionIfPolicyMatches.Action,
+				Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action,
 				Reasons: reasons,
 			}
 		}
@@ -89,7 +89,7 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 			return
 		}
 		for i := range s.policies {
-			if !yield(s.policies[i].decisionIfPolicyMatches) {
+			if !yield(s.policies[i].onMatch) {
 				return
 			}
 		}
@@ -115,7 +115,7 @@ func (p *compiledPolicy) countLeafClauses(limit int) (n int, ok bool) {
 			return parts(c)
 		case Or:
 			return parts(c)
-		case *orClauseWithLookupIndex:
+		case *indexedOr:
 			return parts(c.Or)
 		case *Not:
 			return walk(c.Clause)

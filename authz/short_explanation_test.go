@@ -117,7 +117,7 @@ func TestReasonFormatting(t *testing.T) {
 // count toward the limit. A policy that would exceed the limit must not be
 // examined at all.
 func TestShortExplanationLimitsClausesExamined(t *testing.T) {
-	many := newOrOfHeaderClauses(minIndexedOrOperands)
+	many := newOrOfHeaderClauses(minIndexedOperands)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // including the principal clause
@@ -125,7 +125,7 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 		"one":                 {newHeaderEqualsOneClause("a"), 2},
 		"And":                 {And{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}, 3},
 		"Or":                  {Or{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}, 3},
-		"an Or with an index": {many, minIndexedOrOperands + 1},
+		"an Or with an index": {many, minIndexedOperands + 1},
 		"Not":                 {&Not{And{newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b")}}, 3},
 	} {
 		s := mustCompileSet(Allow, policyWithClauses("p", c.clause))
@@ -152,7 +152,7 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("Why() = %+v, want it to stop after the oversized policy, with Looked 1 and Spent 2", w)
 	}
-	if w := s.Why(requestWithHeaders(), minIndexedOrOperands+2); w.Looked != 1 {
+	if w := s.Why(requestWithHeaders(), minIndexedOperands+2); w.Looked != 1 {
 		t.Errorf("Why() = %+v, want the budget shared between policies, with Looked 1", w)
 	}
 	if w := (*PolicySet)(nil).Why(requestWithHeaders(),

@@ -12,7 +12,7 @@ import (
 // that is common in generated policies, such as an Or that contains a single
 // And with a single clause.
 func simplifyClause(c Clause) (Clause, error) {
-	if isNilOrNilPointer(c) {
+	if isNil(c) {
 		return nil, errors.New("nil clause")
 	}
 	switch c := c.(type) {
@@ -64,8 +64,8 @@ func simplifyClauses(parts []Clause) ([]Clause, error) {
 	return simple, nil
 }
 
-// isNilOrNilPointer reports whether v is nil or holds a nil pointer.
-func isNilOrNilPointer(v any) bool {
+// isNil reports whether v is nil or holds a nil pointer.
+func isNil(v any) bool {
 	x := reflect.ValueOf(v)
 	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
 }
@@ -84,11 +84,11 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		h.Name = strings.ToLower(h.Name)
 		switch h.Name {
 		case ":method", ":scheme", ":authority", ":path", "host":
-			h.isPseudoHeaderOrHost = true
+			h.pseudo = true
 		}
 		h.joinsRepeatedLines = OneLine(h.Name)
 		if h.Name == ":authority" || h.Name == "host" {
-			h.hostPatternIgnoringCase = h.Pattern.caseInsensitive()
+			h.hostPattern = h.Pattern.caseInsensitive()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
 			return nil, fmt.Errorf("header %q: the name is empty or the match type is unknown", c.Name)
@@ -152,7 +152,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		if m.Path = slices.Clone(c.Path); len(m.Path) == 0 {
 			return nil, fmt.Errorf("metadata %q: path must not be empty", c.Filter)
 		}
-		value, err := validateAndCopyValueMatcher(c.Value)
+		value, err := copyValueMatcher(c.Value)
 		m.Value = value
 		return &m, err
 	}

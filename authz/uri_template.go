@@ -22,12 +22,12 @@ import (
 type Template struct {
 	text string
 	// pathPrefixTokens is matched against the start of the path. It consists of
-	// literals, which include their slashes, and "*" wildcards.
-	// hasMultiSegmentWildcard reports whether "**" follows it. suffix is the
-	// literal that must end the path.
-	pathPrefixTokens        []string
-	hasMultiSegmentWildcard bool
-	literalSuffix           string
+	// literals, which include their slashes, and "*" wildcards. multiSegment
+	// reports whether "**" follows it. suffix is the literal that must end the
+	// path.
+	pathPrefixTokens []string
+	multiSegment     bool
+	literalSuffix    string
 }
 
 const (
@@ -57,7 +57,7 @@ func (t *Template) Match(path string) bool {
 		}
 		path = path[n:]
 	}
-	if !t.hasMultiSegmentWildcard {
+	if !t.multiSegment {
 		return path == ""
 	}
 	for path != "" {
@@ -153,7 +153,7 @@ func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = mergeAdjacentLiterals(parts)
 	if at := slices.Index(parts, multiSegmentWildcard); at >= 0 {
-		t.hasMultiSegmentWildcard = true
+		t.multiSegment = true
 		for _, part := range parts[at+1:] {
 			if part == segmentWildcard || part == multiSegmentWildcard {
 				return Template{}, fmt.Errorf("path template %q: ** must be the last wildcard", text)

@@ -35,17 +35,17 @@ func convertFailureToMetadata(f *failures.Failure) *structpb.Struct {
 	return s
 }
 
-// hasBuiltinMetadataNamespace reports whether namespace is one of the proxy's
-// two built-in dynamic metadata namespaces and has data for this request.
+// hasBuiltinMetadata reports whether namespace is one of the proxy's two
+// built-in dynamic metadata namespaces and has data for this request.
 // [AuthzNamespace] has data if an authorization decision was made.
 // [FailureNamespace] has data if the request failed.
-func (r *Record) hasBuiltinMetadataNamespace(namespace string) bool {
+func (r *Record) hasBuiltinMetadata(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
 // buildMetadataForNamespace returns the contents of the metadata namespace
 // [AuthzNamespace] or [FailureNamespace]. The caller must have checked
-// hasBuiltinMetadataNamespace.
+// hasBuiltinMetadata.
 func (r *Record) buildMetadataForNamespace(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
 		return convertFailureToMetadata(r.Failure)
@@ -57,7 +57,7 @@ func (r *Record) buildMetadataForNamespace(namespace string) *structpb.Struct {
 // of source, or nil if the value is absent. The namespaces of [MetadataRequest]
 // include [AuthzNamespace] and [FailureNamespace].
 func (r *Record) MetadataValue(source MetadataSource, namespace string, path []string) *structpb.Value {
-	if source == MetadataRequest && r.hasBuiltinMetadataNamespace(namespace) {
+	if source == MetadataRequest && r.hasBuiltinMetadata(namespace) {
 		if len(path) == 0 {
 			return structpb.NewStructValue(r.buildMetadataForNamespace(namespace))
 		}
@@ -85,12 +85,12 @@ func (r *Record) MetadataNamespaces(yield func(namespace string, s *structpb.Str
 	more := true
 	if list, ok := r.Metadata.(MetadataNamespaces); ok {
 		list.Namespaces(func(name string, s *structpb.Struct) bool {
-			more = r.hasBuiltinMetadataNamespace(name) || yield(name, s)
+			more = r.hasBuiltinMetadata(name) || yield(name, s)
 			return more
 		})
 	}
 	for _, name := range [...]string{AuthzNamespace, FailureNamespace} {
-		if more && r.hasBuiltinMetadataNamespace(name) {
+		if more && r.hasBuiltinMetadata(name) {
 			more = yield(name, r.buildMetadataForNamespace(name))
 		}
 	}

@@ -14,17 +14,17 @@ func At(d time.Duration) RelativeTime { return RelativeTime(max(d, 0) + 1) }
 // the request started (Record.Start). The result is always negative, so it is
 // never confused with the zero value, which means unknown.
 func Before(d time.Duration) RelativeTime {
-	return min(relativeTimeAtRequestStart-RelativeTime(d), -1)
+	return min(atRequestStart-RelativeTime(d), -1)
 }
 
 // SinceStart returns the time from Record.Start to m. The result is absent if m
 // is unknown or precedes the start.
-func (m RelativeTime) SinceStart() Millis { return m.After(relativeTimeAtRequestStart) }
+func (m RelativeTime) SinceStart() Millis { return m.After(atRequestStart) }
 
 // Offset returns the time from Record.Start to m. It is negative if m precedes
 // the start.
 func (m RelativeTime) Offset() time.Duration {
-	return time.Duration(m - relativeTimeAtRequestStart)
+	return time.Duration(m - atRequestStart)
 }
 
 // After returns m minus since, the time that elapsed between two events of a
@@ -83,8 +83,8 @@ type Timing struct {
 	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// relativeTimeAtRequestStart is Record.Start expressed as a RelativeTime.
-const relativeTimeAtRequestStart RelativeTime = 1
+// atRequestStart is Record.Start expressed as a RelativeTime.
+const atRequestStart RelativeTime = 1
 
 // A Hop is a named time interval in the processing of a request, such as the
 // time spent connecting to the endpoint. It is not a network hop. [Record.Hops]
@@ -108,7 +108,7 @@ func (r *Record) Hops(yield func(Hop) bool) {
 		pooled = t.ConnectStart
 	}
 	for _, h := range [...]Hop{
-		{"tunnel_wait", t.TunnelStart, relativeTimeAtRequestStart}, {"policy", t.PolicyStart, t.PolicyEnd},
+		{"tunnel_wait", t.TunnelStart, atRequestStart}, {"policy", t.PolicyStart, t.PolicyEnd},
 		{"pool_wait", t.PoolWait, pooled},
 		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx},
 		{"body", t.UpstreamFirstRx, t.UpstreamLastRx},
@@ -127,7 +127,7 @@ var requestTimingEvents = []struct {
 	name string
 	get  func(*Timing) RelativeTime
 }{
-	{"DS_RX_BEG", func(*Timing) RelativeTime { return relativeTimeAtRequestStart }},
+	{"DS_RX_BEG", func(*Timing) RelativeTime { return atRequestStart }},
 	{"DS_RX_END", func(t *Timing) RelativeTime { return t.DownstreamLastRx }},
 	{"US_CX_BEG", func(t *Timing) RelativeTime { return t.ConnectStart }},
 	{"US_CX_END", func(t *Timing) RelativeTime { return t.ConnectEnd }},
@@ -140,7 +140,7 @@ var requestTimingEvents = []struct {
 	{"DS_TX_BEG", func(t *Timing) RelativeTime { return t.DownstreamFirstTx }},
 	{"DS_TX_END", func(t *Timing) RelativeTime { return t.DownstreamLastTx }},
 	// Known only for TCP.
-	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, relativeTimeAtRequestStart) }},
+	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, atRequestStart) }},
 	{"DS_CX_END", func(t *Timing) RelativeTime { return t.SessionEnd }},
 	{"TUNNEL_BEG", func(t *Timing) RelativeTime { return t.TunnelStart }},
 	{"POLICY_BEG", func(t *Timing) RelativeTime { return t.PolicyStart }},

@@ -24,10 +24,10 @@ import (
 // CompiledConfig returns the active configuration.
 func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
 
-// UnsupportedConfigReport returns the report that lists the unsupported
-// settings in the active configuration.
-func (s *Server) UnsupportedConfigReport() *config.UnsupportedConfigReport {
-	return s.configUpdater.UnsupportedConfigReport()
+// ConfigReport returns the report that lists the unsupported settings in the
+// active configuration.
+func (s *Server) ConfigReport() *config.Report {
+	return s.configUpdater.ConfigReport()
 }
 
 // Problems returns the list of current operational problems of the proxy, as
@@ -70,7 +70,7 @@ func (s *Server) WorkloadCount() int { return s.peerResolver.workloadTable.Len()
 
 // WorkloadOf returns the workload behind an endpoint, or nil if it is unknown.
 func (s *Server) WorkloadOf(e *compiled.Endpoint) *telemetry.Peer {
-	return s.peerResolver.findWorkloadForEndpoint(e, nil)
+	return s.peerResolver.findWorkload(e, nil)
 }
 
 // ListenAddrs returns the addresses to which the listeners of the active

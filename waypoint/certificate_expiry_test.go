@@ -23,7 +23,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	replace := func(life time.Duration) time.Time {
 		t.Helper()
 		cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", life)
-		testutil.NoError(t, m.server.CertificateStore().SetWorkloadCertificate(cert, key))
+		testutil.NoError(t, m.server.CertificateStore().SetWorkloadCert(cert, key))
 		return time.Now().Add(life)
 	}
 	end := replace(10 * time.Second) // also backdated by a minute

@@ -19,9 +19,7 @@ import (
 // configuration, and a list of each use of an unsupported field. It assumes
 // that all secrets exist. Only the Node, Compressors and Extensions fields of c
 // are used.
-func DryRun(
-	c Config, res config.Resources,
-) (*config.UnsupportedConfigReport, []config.UnsupportedFieldOccurrence, error) {
+func DryRun(c Config, res config.Resources) (*config.Report, []config.UnsupportedFieldOccurrence, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
 		Extensions: c.Extensions, dryRun: true,

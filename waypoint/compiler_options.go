@@ -36,7 +36,7 @@ func (s *Server) compilerOptions() config.Options {
 			LookupPeer: s.peerResolver.peerByAddr,
 			Network:    s.cfg.Network, AuditLogWriter: out.logFiles.Stdout(),
 			AuthzDecisionMetrics: out.metricsRegistry.Decisions, DenialLogger: out.denialLogger, Clusters: s.clusters,
-			NodeClusterName: s.cfg.Node.GetCluster(), Log: s.log, OutageTracker: &s.externalServiceOutages,
+			NodeClusterName: s.cfg.Node.GetCluster(), Log: s.log, OutageTracker: &s.outages,
 			Baggage: baggage, CompressionLibraries: s.cfg.Compressors, MemoryBudget: s.h2Options.Budget,
 			WasmOptions: wasm.Options{
 				RateLimits: out.callerRateLimits,

@@ -35,10 +35,10 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	before := m.server.UnsupportedConfigReport()
+	before := m.server.ConfigReport()
 	m.setEndpoints(httpClusterName, podV2IP+":5000")
 	testutil.Eventually(t, "the push is in force", func() error {
-		if m.server.UnsupportedConfigReport() == before {
+		if m.server.ConfigReport() == before {
 			return fmt.Errorf("it is not")
 		}
 		return nil

@@ -4,7 +4,7 @@ package waypoint
 // active configuration, and returns when it is done. The server normally does
 // this in the background after an xDS push. Tests call this method so that they
 // do not have to wait for the background check.
-func (s *Server) RecheckActiveStreams() { s.tunnelServer.EnforceConfigOnOpenConnections() }
+func (s *Server) RecheckActiveStreams() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.
 func (s *Server) ActiveRequests() int64 { return s.httpProxyDeps.Stats.Active.Load() }

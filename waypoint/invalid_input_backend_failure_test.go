@@ -120,13 +120,13 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 			t.Errorf("response with an unknown filter = %d %q, want 500 for unsupported configuration", s, body)
 		}
 		found := false
-		for _, r := range m.server.UnsupportedConfigReport().FailClosedResources {
+		for _, r := range m.server.ConfigReport().FailClosedResources {
 			found = found ||
 				strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
 			t.Errorf("fail-closed resources = %v, want the invalid one listed",
-				m.server.UnsupportedConfigReport().FailClosedResources)
+				m.server.ConfigReport().FailClosedResources)
 		}
 		healthy(t, m)
 	})

@@ -87,7 +87,7 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
 	certify := func() error {
-		return errors.Join(store.SetWorkloadCertificate(cert, key), store.SetTrustAnchors(m.ca.PEM()))
+		return errors.Join(store.SetWorkloadCert(cert, key), store.SetTrustAnchors(m.ca.PEM()))
 	}
 	if m.beforeCertIssuedHook == nil {
 		testutil.NoError(m.t, certify())

@@ -20,11 +20,10 @@ import (
 type peerResolver struct {
 	workloadTable   *wds.Table
 	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
-	// parsedPeerMetadataCache caches the peers parsed from istiod's endpoint
-	// metadata and from other proxies' baggage headers. It maps
-	// [hbone.PeerInfo] to *telemetry.Peer, and is cleared whenever the
-	// workloads change.
-	parsedPeerMetadataCache sync.Map
+	// cache caches the peers parsed from istiod's endpoint metadata and from
+	// other proxies' baggage headers. It maps [hbone.PeerInfo] to
+	// *telemetry.Peer, and is cleared whenever the workloads change.
+	cache sync.Map
 }
 
 func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
@@ -50,21 +49,21 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	return peer.(*telemetry.Peer)
 }
 
-// findWorkloadForEndpoint returns the workload behind ep, or nil if it is
-// unknown. It tries these sources in order:
+// findWorkload returns the workload behind ep, or nil if it is unknown. It
+// tries these sources in order:
 //   - The endpoint's address, unless it belongs to a gateway into another
 //     network.
 //   - The baggage in info, which the endpoint's proxy returned. info may be
 //     nil.
 //   - The workload metadata that istiod sent with the endpoint.
-func (t *peerResolver) findWorkloadForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+func (t *peerResolver) findWorkload(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 	if !ep.ViaNetworkGateway {
 		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
 			return peer
 		}
 	}
 	if info != nil {
-		if peer := t.loadOrParsePeer(*info, func() *telemetry.Peer {
+		if peer := t.parsePeer(*info, func() *telemetry.Peer {
 			peer := peermetadata.ParseBaggage(info.Baggage)
 			if peer != nil {
 				peer.Identity = info.Identity
@@ -77,19 +76,19 @@ func (t *peerResolver) findWorkloadForEndpoint(ep *compiled.Endpoint, info *hbon
 	if ep.Workload == "" {
 		return nil
 	}
-	return t.loadOrParsePeer(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
+	return t.parsePeer(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
 		return parseWorkloadMetadata(ep.Workload)
 	})
 }
 
-// loadOrParsePeer returns the workload description that is cached under
-// cacheKey. If there is none, it calls the function parse and caches the
-// result. Equal keys yield the same pointer.
-func (t *peerResolver) loadOrParsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
-	if peer, ok := t.parsedPeerMetadataCache.Load(cacheKey); ok {
+// parsePeer returns the workload description that is cached under cacheKey. If
+// there is none, it calls the function parse and caches the result. Equal keys
+// yield the same pointer.
+func (t *peerResolver) parsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
+	if peer, ok := t.cache.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.parsedPeerMetadataCache.LoadOrStore(cacheKey, parse())
+	peer, _ := t.cache.LoadOrStore(cacheKey, parse())
 	return peer.(*telemetry.Peer)
 }
 
@@ -117,7 +116,7 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 // data.
 func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	rejected := t.workloadTable.Apply(u)
-	t.parsedPeerMetadataCache.Clear()
+	t.cache.Clear()
 	t.peersByWorkload.Range(func(key, _ any) bool {
 		w := key.(*wds.Workload)
 		if t.workloadTable.ByUID(w.UID) != w {

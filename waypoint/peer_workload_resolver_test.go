@@ -65,17 +65,17 @@ func TestPeerForEndpoint(t *testing.T) {
 		"other metadata": {ep: compiled.Endpoint{Address: stranger, Workload: "cart"}},
 		"a name":         {},
 	} {
-		got := p.findWorkloadForEndpoint(&c.ep, c.info)
+		got := p.findWorkload(&c.ep, c.info)
 		switch {
 		case c.want == nil && got == nil:
 		case c.want == nil || got == nil:
-			t.Errorf("%s: findWorkloadForEndpoint() = %+v, want %+v", name, got, c.want)
+			t.Errorf("%s: findWorkload() = %+v, want %+v", name, got, c.want)
 		case got.Workload != c.want.Workload || got.CanonicalService != c.want.CanonicalService ||
 			c.want.Cluster != "" && *got != *c.want ||
 			c.want.CanonicalRevision != "" && got.CanonicalRevision != c.want.CanonicalRevision:
-			t.Errorf("%s: findWorkloadForEndpoint() = %+v, want %+v", name, got, c.want)
+			t.Errorf("%s: findWorkload() = %+v, want %+v", name, got, c.want)
 		}
-		if again := p.findWorkloadForEndpoint(&c.ep, c.info); again != got {
+		if again := p.findWorkload(&c.ep, c.info); again != got {
 			t.Errorf("%s: the second lookup returned another pointer, want the cached peer", name)
 		}
 	}

@@ -31,7 +31,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Help: "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
-			return len(s.UnsupportedConfigReport().FailClosedResources)
+			return len(s.ConfigReport().FailClosedResources)
 		}, "Filter chains, routes and other resources that reject traffic because their configuration is "+
 			"unsupported; see /census."),
 		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gaugeMetricType,
@@ -50,7 +50,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		}, "Duration of the last configuration compilation."),
 		{Name: "config_age_seconds", Type: gaugeMetricType, Help: "Seconds since the active configuration was applied.",
 			Collect: func(emit promfunc.EmitFunc) {
-				if at := s.configUpdater.LastActivatedUnixNanos.Load(); at != 0 {
+				if at := s.configUpdater.ActivatedUnixNanos.Load(); at != 0 {
 					emit(time.Since(time.Unix(0, at)).Seconds())
 				}
 			}},
@@ -110,10 +110,10 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
-		promfunc.Counter("tunnels_ended_for_memory_total", t.TunnelEvictor.EvictedTunnels.Load,
+		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictor.EvictedTunnels.Load,
 			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is "+
 				"not reading are reset first."),
-		promfunc.Counter("hbone_streams_overload_total", t.OverloadRejectedTunnels.Load,
+		promfunc.Counter("hbone_streams_overload_total", t.RejectedTunnels.Load,
 			"Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
 		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit,
@@ -169,12 +169,12 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 					}
 				}
 			}},
-		promfunc.Counter("connections_without_descriptor_total", s.fileDescriptorReserve.RejectedConns.Load,
+		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.RejectedConns.Load,
 			"Downstream and upstream connections rejected because the process is close to its open file limit."),
 		{Name: "certificate_end_timestamp_seconds", Type: gaugeMetricType,
 			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
 				"through its lifetime.", Collect: func(emit promfunc.EmitFunc) {
-				if end, ok := s.secrets.Status(identity.WorkloadCertSecretName).Expiry(); ok {
+				if end, ok := s.secrets.Status(identity.WorkloadSecret).Expiry(); ok {
 					emit(float64(end.Unix()))
 				}
 			}},
@@ -201,7 +201,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			return c.RequestsActive.Load()
 		}), "Requests and TCP sessions in flight to endpoints."),
 		promfunc.Gauge("upstream_requests_waiting", s.sumOverClusters(func(c *cluster.Stats) int64 {
-			return c.PendingRequestsActive.Load()
+			return c.PendingActive.Load()
 		}),
 			"Requests waiting for an upstream connection because their cluster reached max_connections."),
 		promfunc.Gauge("upstream_connections_active", s.sumOverClusters(func(c *cluster.Stats) int64 {
@@ -244,7 +244,7 @@ func readRuntimeMetric(name string) uint64 {
 }
 
 func (s *Server) emitXDSFieldSupportMetrics(emit promfunc.EmitFunc) {
-	for class, n := range s.UnsupportedConfigReport().FieldCountBySupportLevel {
+	for class, n := range s.ConfigReport().FieldCounts {
 		emit(float64(n), xdsfields.SupportLevel(class).String())
 	}
 }

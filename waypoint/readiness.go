@@ -52,7 +52,7 @@ func (s *Server) Ready() error {
 		if err != nil {
 			return fmt.Errorf("server is not live: listener %q: %w", l.Name, err)
 		}
-		if err := ctx.CheckSecretsAvailable(); err != nil {
+		if err := ctx.CheckSecrets(); err != nil {
 			return fmt.Errorf("server is not live: listener %q is waiting for its secrets: %w", l.Name, err)
 		}
 	}

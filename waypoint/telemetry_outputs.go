@@ -32,17 +32,17 @@ import (
 // access logs, spans, the log of denials and failures, and the tap for live
 // requests.
 type telemetryOutputs struct {
-	formatOptions       format.Options // for operators such as %REQ(...)%
-	metricsRegistry     *metrics.Registry
-	logFiles            *accesslog.Files
-	accessLogServices   *accesslog.Services
-	tracing             *tracing.Provider
-	callerRateLimits    *callerlimit.RateLimiterStore
-	denialAndFailureLog *eventlog.RateLimitedLog
-	denialLogger        *rbac.DenialLogger
-	dryRuns             *rbac.DryRuns
-	failureLog          *diagnosis.Log
-	liveRequestTap      tap.Tap
+	formatOptions     format.Options // for operators such as %REQ(...)%
+	metricsRegistry   *metrics.Registry
+	logFiles          *accesslog.Files
+	accessLogServices *accesslog.Services
+	tracing           *tracing.Provider
+	callerRateLimits  *callerlimit.RateLimiterStore
+	events            *eventlog.Log
+	denialLogger      *rbac.DenialLogger
+	dryRuns           *rbac.DryRuns
+	failureLog        *diagnosis.Log
+	liveRequestTap    tap.Tap
 }
 
 // newTelemetryOutputs creates the telemetry outputs for cfg. The exporters for
@@ -53,10 +53,10 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 		formatOptions: format.Options{
 			Env: os.LookupEnv, Hostname: host, CEL: cel.NewEnv(cfg.Node), Find: exchange.HeaderGetter,
 		},
-		metricsRegistry: cfg.MetricsRegistry, logFiles: cfg.LogFiles, denialAndFailureLog: eventlog.New(cfg.Logger),
+		metricsRegistry: cfg.MetricsRegistry, logFiles: cfg.LogFiles, events: eventlog.New(cfg.Logger),
 	}
-	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.denialAndFailureLog), diagnosis.NewLog(o.denialAndFailureLog)
-	o.callerRateLimits = callerlimit.NewRegistry(o.denialAndFailureLog)
+	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.events), diagnosis.NewLog(o.events)
+	o.callerRateLimits = callerlimit.NewRegistry(o.events)
 	if o.metricsRegistry == nil {
 		o.metricsRegistry = NewRegistry(cfg.Node, metrics.MeshOptions{}, cfg.Logger)
 	}

@@ -166,9 +166,9 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		t.Fatalf("GET status = %v, want 200", s)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(discovered("comes")) })
-	if s := get(); s != 200 || len(m.server.UnsupportedConfigReport().FailClosedResources) > 0 {
+	if s := get(); s != 200 || len(m.server.ConfigReport().FailClosedResources) > 0 {
 		t.Fatalf("while the chain is warming: status = %d, fail-closed resources = %v, want 200 and none",
-			s, m.server.UnsupportedConfigReport().FailClosedResources)
+			s, m.server.ConfigReport().FailClosedResources)
 	}
 	warm := func() error {
 		if len(m.server.CompiledConfig().WarmingChains) > 0 {

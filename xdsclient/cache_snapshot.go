@@ -90,7 +90,7 @@ func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
 		out.Entries = append(out.Entries, Entry{
-			Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource), LastUpdated: e.lastUpdated,
+			Name: name, Accepted: s.publicResource(e.accepted), LastUpdated: e.lastUpdated,
 			Failure: e.failure,
 		})
 	}
@@ -107,7 +107,7 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.convertCachedToPublicResource(e.lastAcceptedResource),
+				Name: name, Accepted: s.publicResource(e.accepted),
 				LastUpdated: e.lastUpdated,
 				Failure:     e.failure,
 			})
@@ -116,23 +116,22 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	return out
 }
 
-// lastAcceptedResource returns the accepted version of the named resource, or
-// false if there is none.
-func (m *stateMachine) lastAcceptedResource(typeURL, name string) (*Resource, bool) {
+// accepted returns the accepted version of the named resource, or false if
+// there is none.
+func (m *stateMachine) accepted(typeURL, name string) (*Resource, bool) {
 	s := m.subsByType[typeURL]
-	if s == nil || s.entries[name] == nil || s.entries[name].lastAcceptedResource == nil {
+	if s == nil || s.entries[name] == nil || s.entries[name].accepted == nil {
 		return nil, false
 	}
-	return s.convertCachedToPublicResource(s.entries[name].lastAcceptedResource), true
+	return s.publicResource(s.entries[name].accepted), true
 }
 
-// convertCachedToPublicResource prepares the cached resource r for returning to
-// a user of the client. For resource types listed in [Config.DigestOnly], the
-// cache stores a SHA-256 digest in Value instead of the resource's bytes. For
-// those types, the result is a copy of r with Value unset. For other types, it
-// is r itself.
-func (s *subscription) convertCachedToPublicResource(r *Resource) *Resource {
-	if r == nil || !s.cachesOnlyResourceHashes {
+// publicResource prepares the cached resource r for returning to a user of the
+// client. For resource types listed in [Config.DigestOnly], the cache stores a
+// SHA-256 digest in Value instead of the resource's bytes. For those types, the
+// result is a copy of r with Value unset. For other types, it is r itself.
+func (s *subscription) publicResource(r *Resource) *Resource {
+	if r == nil || !s.hashesOnly {
 		return r
 	}
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version}

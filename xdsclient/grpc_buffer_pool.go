@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// A grpcFrameBufferPool is a gRPC buffer pool that makes receiving very large
-// xDS responses cheap. It allocates the buffers for consecutive HTTP/2 DATA
-// frames next to each other, so that a response can be decoded without joining
-// its frames.
+// A framePool is a gRPC buffer pool that makes receiving very large xDS
+// responses cheap. It allocates the buffers for consecutive HTTP/2 DATA frames
+// next to each other, so that a response can be decoded without joining its
+// frames.
 //
 // The buffers come from large regions of memory (blocks) outside the Go heap,
 // with huge pages if available. A block is reused once all its buffers are
@@ -23,15 +23,15 @@ import (
 // listener needs 3,000 frames at the same time. That causes page faults, and
 // after one or two such responses, a garbage collection in the middle of the
 // next.
-type grpcFrameBufferPool struct {
-	mu                    sync.Mutex
-	buffersInUse          int       // held by gRPC or a pooledResponse
-	currentBlock          *memBlock // the block for the next buffer
-	unallocatedSpace      []byte    // the unallocated rest of currentBlock
-	isBetweenMessages     bool      // the last buffer ended a message
-	heapAllocatedBlock    *memBlock
-	offHeapBlocks         *memBlockList
-	idleBlockReleaseTimer *time.Timer
+type framePool struct {
+	mu                 sync.Mutex
+	buffersInUse       int       // held by gRPC or a pooledResponse
+	currentBlock       *memBlock // the block for the next buffer
+	unallocatedSpace   []byte    // the unallocated rest of currentBlock
+	isBetweenMessages  bool      // the last buffer ended a message
+	heapAllocatedBlock *memBlock
+	offHeapBlocks      *memBlockList
+	releaseTimer       *time.Timer
 }
 
 const (
@@ -67,8 +67,8 @@ func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
 
-// A memBlockList holds the large blocks of a grpcFrameBufferPool, which are
-// allocated outside the Go heap.
+// A memBlockList holds the large blocks of a framePool, which are allocated
+// outside the Go heap.
 type memBlockList struct{ blocks []*memBlock }
 
 // releaseUnused unmaps the blocks that have no buffers in use and removes them
@@ -83,8 +83,8 @@ func (b *memBlockList) releaseUnused() {
 	})
 }
 
-func newFramePool() *grpcFrameBufferPool {
-	f := &grpcFrameBufferPool{
+func newFramePool() *framePool {
+	f := &framePool{
 		heapAllocatedBlock: &memBlock{memory: make([]byte, heapBlockSize)}, offHeapBlocks: &memBlockList{},
 	}
 	// When a connection breaks, gRPC drops undelivered buffers without
@@ -105,7 +105,7 @@ func newFramePool() *grpcFrameBufferPool {
 // The buffer's capacity is never 0, and reaches to the end of that region. The
 // pool uses the capacity to find a buffer's region and its neighbors (see
 // memBlock.contains and cutContiguousPrefix). No other code relies on it.
-func (f *grpcFrameBufferPool) Get(n int) *[]byte {
+func (f *framePool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.buffersInUse == 0 {
@@ -120,13 +120,13 @@ func (f *grpcFrameBufferPool) Get(n int) *[]byte {
 	return f.allocate(n)
 }
 
-func (f *grpcFrameBufferPool) startAllocatingFromBlock(b *memBlock) {
+func (f *framePool) startAllocatingFromBlock(b *memBlock) {
 	f.currentBlock, f.unallocatedSpace = b, b.memory
 }
 
 // unusedLargeBlock returns a large block that has no buffers in use and can
 // hold n bytes. It maps a new block if necessary. The caller must hold f.mu.
-func (f *grpcFrameBufferPool) unusedLargeBlock(n int) *memBlock {
+func (f *framePool) unusedLargeBlock(n int) *memBlock {
 	for _, b := range f.offHeapBlocks.blocks {
 		if b.buffersInUse == 0 && n < len(b.memory) {
 			return b
@@ -137,7 +137,7 @@ func (f *grpcFrameBufferPool) unusedLargeBlock(n int) *memBlock {
 	return b
 }
 
-func (f *grpcFrameBufferPool) allocate(n int) *[]byte {
+func (f *framePool) allocate(n int) *[]byte {
 	part := f.unallocatedSpace[:n]
 	f.unallocatedSpace = f.unallocatedSpace[n:]
 	f.buffersInUse++
@@ -153,7 +153,7 @@ func (f *grpcFrameBufferPool) allocate(n int) *[]byte {
 // message and last is empty. Otherwise last holds a copy of the remaining
 // frames. That happens if the message crosses the end of one of the pool's
 // memory regions, or if gRPC allocated a short final frame outside the pool.
-func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
+func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
 	message.Ref()
 	b, rest := cutContiguousPrefix(message)
 	if len(rest) == 0 {
@@ -171,7 +171,7 @@ func (f *grpcFrameBufferPool) readMessage(message mem.BufferSlice) (b, last []by
 // after the slice b, so that the caller can extend b without moving it. It
 // returns nil unless the pool's free space starts at the end of b and has at
 // least n bytes.
-func (f *grpcFrameBufferPool) tryAllocateAdjacentBuffer(b []byte, n int) *[]byte {
+func (f *framePool) tryAllocateAdjacentBuffer(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n > len(f.unallocatedSpace) || !slicesAreAdjacentInMemory(b, f.unallocatedSpace[:n]) {
@@ -204,7 +204,7 @@ func slicesAreAdjacentInMemory(a, b []byte) bool {
 }
 
 // Put implements mem.BufferPool.
-func (f *grpcFrameBufferPool) Put(part *[]byte) {
+func (f *framePool) Put(part *[]byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.buffersInUse--
@@ -225,17 +225,17 @@ func (f *grpcFrameBufferPool) Put(part *[]byte) {
 
 // scheduleIdleBlockRelease arranges for releaseIdleBlocks to run after
 // blockIdleTimeout, replacing any earlier schedule. The caller must hold f.mu.
-func (f *grpcFrameBufferPool) scheduleIdleBlockRelease() {
-	if f.idleBlockReleaseTimer == nil {
-		f.idleBlockReleaseTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
+func (f *framePool) scheduleIdleBlockRelease() {
+	if f.releaseTimer == nil {
+		f.releaseTimer = time.AfterFunc(blockIdleTimeout, f.releaseIdleBlocks)
 	} else {
-		f.idleBlockReleaseTimer.Reset(blockIdleTimeout)
+		f.releaseTimer.Reset(blockIdleTimeout)
 	}
 }
 
 // releaseIdleBlocks returns the large blocks that have no buffers in use to the
 // operating system.
-func (f *grpcFrameBufferPool) releaseIdleBlocks() {
+func (f *framePool) releaseIdleBlocks() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.currentBlock != nil && f.currentBlock != f.heapAllocatedBlock && f.currentBlock.buffersInUse == 0 {

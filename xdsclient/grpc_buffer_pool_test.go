@@ -83,7 +83,7 @@ func TestConsecutiveMessagesReusePoolMemory(t *testing.T) {
 // without copying, that the remaining frames are returned as a second slice,
 // and that all buffers are released.
 func TestMessagesAreReadWithoutCopying(t *testing.T) {
-	frame := func(f *grpcFrameBufferPool, what, n int) mem.Buffer {
+	frame := func(f *framePool, what, n int) mem.Buffer {
 		if n <= 1<<10 { // gRPC also bypasses the pool here
 			b := make([]byte, n)
 			setAllBytesTo(b, byte(what))

@@ -79,8 +79,8 @@ type Resource struct {
 	//
 	// Callers must not modify the bytes of Value or Fields. They may be shared
 	// by several versions and live as long as any of those.
-	Fields               [][]byte
-	backingArrayOfFields resourceBackingArray // the allocation that Fields points into
+	Fields  [][]byte
+	backing resourceBackingArray // the allocation that Fields points into
 }
 
 // Any returns the resource as a protobuf Any, for example for a config dump.

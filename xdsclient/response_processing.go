@@ -71,12 +71,12 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		f.classifyResource(r, ambiguous[name])
 	}
 	removed := resp.GetRemovedResources()
-	if s.wildcard && s.initialVersionsOmitted && !s.gotResponse {
+	if s.wildcard && s.versionsOmitted && !s.gotResponse {
 		removed = sortedNames(s.entries)
 	}
 	alreadyRemoved := make(map[string]bool, len(removed))
 	for _, name := range removed {
-		if e := s.entries[name]; e != nil && e.lastAcceptedResource != nil && first[name] == nil &&
+		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil &&
 			!alreadyRemoved[name] {
 			alreadyRemoved[name] = true // report each removal only once
 			f.update.Removed = append(f.update.Removed, name)
@@ -103,7 +103,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
-	hasAccepted := e != nil && e.lastAcceptedResource != nil
+	hasAccepted := e != nil && e.accepted != nil
 	candidate := func() *Resource {
 		res := &Resource{TypeURL: s.typeURL, Name: r.GetName(), Version: r.GetVersion()}
 		res.storeSerializedMessage(r.GetResource().GetValue(), e)
@@ -129,14 +129,14 @@ func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambig
 	case got.GetTypeUrl() != s.typeURL:
 		malformed("resource.type_url",
 			fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
-	case hasAccepted && s.matchesCachedResource(e.lastAcceptedResource, got.GetValue()):
+	case hasAccepted && s.matchesCachedResource(e.accepted, got.GetValue()):
 		s.stats.Unchanged++
 		// Only the version string can differ. If a rejected version has been
 		// reverted, its failure is cleared.
-		if e.lastAcceptedResource.Version != r.GetVersion() {
-			next := *e.lastAcceptedResource // copy, because Resources are immutable
+		if e.accepted.Version != r.GetVersion() {
+			next := *e.accepted // copy, because Resources are immutable
 			next.Version = r.GetVersion()
-			e.lastAcceptedResource = &next
+			e.accepted = &next
 		}
 		e.failure = nil
 	default:
@@ -210,13 +210,13 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 			e.failure = fail
 			continue
 		}
-		e.lastAcceptedResource, e.lastUpdated, e.failure = s.convertResourceForCache(r), now, nil
+		e.accepted, e.lastUpdated, e.failure = s.convertResourceForCache(r), now, nil
 	}
 	for _, name := range f.update.Removed {
 		delete(s.entries, name)
 	}
 	for _, name := range f.response.GetRemovedResources() {
-		if e := s.entries[name]; e != nil && e.lastAcceptedResource == nil && failures[name] == nil {
+		if e := s.entries[name]; e != nil && e.accepted == nil && failures[name] == nil {
 			// The resource was never accepted, so the handler need not be
 			// notified. This only clears its failure.
 			delete(s.entries, name)
@@ -264,7 +264,7 @@ func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapp
 // they still exist, the first response on the new stream includes them again.
 func (s *subscription) evictNeverAcceptedResources() {
 	for name, e := range s.entries {
-		if e.lastAcceptedResource == nil {
+		if e.accepted == nil {
 			delete(s.entries, name)
 		}
 	}
@@ -275,7 +275,7 @@ func (s *subscription) evictNeverAcceptedResources() {
 // in [Config.DigestOnly], it is a copy in which a SHA-256 digest replaces the
 // resource's bytes, to save memory.
 func (s *subscription) convertResourceForCache(r *Resource) *Resource {
-	if !s.cachesOnlyResourceHashes {
+	if !s.hashesOnly {
 		return r
 	}
 	sum := sha256.Sum256(r.Bytes())
@@ -285,7 +285,7 @@ func (s *subscription) convertResourceForCache(r *Resource) *Resource {
 // matchesCachedResource reports whether the serialized message value equals the
 // given cached resource. For a type in [Config.DigestOnly] it compares digests.
 func (s *subscription) matchesCachedResource(kept *Resource, value []byte) bool {
-	if s.cachesOnlyResourceHashes {
+	if s.hashesOnly {
 		sum := sha256.Sum256(value)
 		return bytes.Equal(kept.Value, sum[:])
 	}

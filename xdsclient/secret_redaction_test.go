@@ -37,7 +37,7 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 		t.Errorf("the handler received %q, want the secret redacted", got)
 	}
 	m.finishResponse(nil, time.Time{})
-	if r, _ := m.lastAcceptedResource(TypeCluster, "a"); string(r.Value) != "plain " {
+	if r, _ := m.accepted(TypeCluster, "a"); string(r.Value) != "plain " {
 		t.Errorf("cached value = %q, want the secret redacted", r.Value)
 	}
 	if u := send("plain secret 2"); u != nil {

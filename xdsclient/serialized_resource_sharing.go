@@ -62,8 +62,8 @@ func (r *Resource) equalsBytes(value []byte) bool {
 // version share that version's memory instead of being copied.
 func (r *Resource) storeSerializedMessage(value []byte, cached *cacheEntry) {
 	if len(value) >= largeResourceThresholdBytes {
-		if cached != nil && cached.lastAcceptedResource != nil {
-			r.setFieldsReusingOldMemory(value, cached.lastAcceptedResource)
+		if cached != nil && cached.accepted != nil {
+			r.setFieldsReusingOldMemory(value, cached.accepted)
 		}
 		if r.Fields == nil {
 			r.copyFields(value)
@@ -92,7 +92,7 @@ func (r *Resource) copyFields(value []byte) {
 		out = append(out, field[:len(field):len(field)])
 		return nil
 	}) == nil {
-		r.Fields, r.backingArrayOfFields = out, resourceBackingArray{len(value), slices.Repeat([]bool{true}, len(out))}
+		r.Fields, r.backing = out, resourceBackingArray{len(value), slices.Repeat([]bool{true}, len(out))}
 	}
 }
 
@@ -116,14 +116,14 @@ func (r *Resource) setFieldsReusingOldMemory(value []byte, old *Resource) {
 			return nil
 		}
 		next += k
-		out, in = append(out, old.Fields[next]), append(in, old.backingArrayOfFields.isFieldStoredHere[next])
-		if old.backingArrayOfFields.isFieldStoredHere[next] {
+		out, in = append(out, old.Fields[next]), append(in, old.backing.isFieldStoredHere[next])
+		if old.backing.isFieldStoredHere[next] {
 			used += len(field)
 		}
 		next++
 		return nil
 	})
-	if err == nil && used > old.backingArrayOfFields.sizeBytes/2 {
-		r.Fields, r.backingArrayOfFields = out, resourceBackingArray{old.backingArrayOfFields.sizeBytes, in}
+	if err == nil && used > old.backing.sizeBytes/2 {
+		r.Fields, r.backing = out, resourceBackingArray{old.backing.sizeBytes, in}
 	}
 }

@@ -58,8 +58,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 		if last != nil {
 			copied := 0
 			for _, f := range res.Fields {
-				if !slices.ContainsFunc(last.lastAcceptedResource.Fields,
-					func(o []byte) bool { return &o[0] == &f[0] }) {
+				if !slices.ContainsFunc(last.accepted.Fields, func(o []byte) bool { return &o[0] == &f[0] }) {
 					copied += len(f)
 				}
 			}
@@ -69,7 +68,7 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 				t.Errorf("push %d: copied %d bytes, want at most 80000", push, copied)
 			}
 		}
-		versions, want, last = append(versions, res), append(want, message), &cacheEntry{lastAcceptedResource: res}
+		versions, want, last = append(versions, res), append(want, message), &cacheEntry{accepted: res}
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {
@@ -81,8 +80,8 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
 	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) ||
-		&res.Fields[0][0] == &last.lastAcceptedResource.Fields[0][0] ||
-		res.backingArrayOfFields.sizeBytes != len(rest) {
+		&res.Fields[0][0] == &last.accepted.Fields[0][0] ||
+		res.backing.sizeBytes != len(rest) {
 		t.Error("the new version shares the old backing array or has other contents, want an exact copy")
 	}
 	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||

@@ -24,9 +24,9 @@ import (
 //
 // All methods must be called under one lock or from one goroutine.
 type stateMachine struct {
-	node                        *corev3.Node
-	subsByType                  map[string]*subscription
-	subscriptionsInRequestOrder []*subscription // also the order of requests
+	node       *corev3.Node
+	subsByType map[string]*subscription
+	ordered    []*subscription // also the order of requests
 
 	streamOpen       bool
 	nodeSent         bool // only a stream's first request has the node
@@ -44,23 +44,23 @@ type stateMachine struct {
 func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMachine {
 	m := &stateMachine{node: node, subsByType: make(map[string]*subscription)}
 	for _, url := range wildcard {
-		m.getOrCreateSubscription(url).wildcard = true
+		m.ensureSubscription(url).wildcard = true
 	}
 	for _, url := range digestOnly {
-		m.getOrCreateSubscription(url).cachesOnlyResourceHashes = true
+		m.ensureSubscription(url).hashesOnly = true
 	}
 	return m
 }
 
-// getOrCreateSubscription returns the subscription for typeURL, and creates it
-// if necessary.
-func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
+// ensureSubscription returns the subscription for typeURL, and creates it if
+// necessary.
+func (m *stateMachine) ensureSubscription(typeURL string) *subscription {
 	s, ok := m.subsByType[typeURL]
 	if !ok {
 		s = newSubscription(typeURL)
 		m.subsByType[typeURL] = s
-		m.subscriptionsInRequestOrder = append(m.subscriptionsInRequestOrder, s)
-		slices.SortFunc(m.subscriptionsInRequestOrder, func(a, b *subscription) int {
+		m.ordered = append(m.ordered, s)
+		slices.SortFunc(m.ordered, func(a, b *subscription) int {
 			return cmp.Or(cmp.Compare(pushOrderIndex(a.typeURL), pushOrderIndex(b.typeURL)),
 				strings.Compare(a.typeURL, b.typeURL))
 		})
@@ -72,7 +72,7 @@ func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 // subscriptions must be requested again.
 func (m *stateMachine) connect() {
 	m.streamOpen, m.nodeSent, m.pendingAcks = true, false, nil
-	for _, s := range m.subscriptionsInRequestOrder {
+	for _, s := range m.ordered {
 		s.resetStreamState()
 	}
 }
@@ -94,7 +94,7 @@ func (m *stateMachine) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryReq
 	}
 	out := m.pendingAcks
 	m.pendingAcks = nil
-	for _, s := range m.subscriptionsInRequestOrder {
+	for _, s := range m.ordered {
 		out = append(out, s.takePendingXDSRequests()...)
 	}
 	if len(out) > 0 && !m.nodeSent {
@@ -105,7 +105,7 @@ func (m *stateMachine) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryReq
 
 // setNames replaces the set of subscribed names for typeURL with names.
 func (m *stateMachine) setNames(typeURL string, names []string) {
-	s := m.nonWildcardSubscription(typeURL)
+	s := m.namedSubscription(typeURL)
 	keep := make(map[string]bool, len(names))
 	for _, n := range names {
 		keep[n] = true
@@ -120,7 +120,7 @@ func (m *stateMachine) setNames(typeURL string, names []string) {
 
 // subscribe adds names to the subscription for typeURL.
 func (m *stateMachine) subscribe(typeURL string, names []string) {
-	s := m.nonWildcardSubscription(typeURL)
+	s := m.namedSubscription(typeURL)
 	for _, n := range names {
 		m.addName(s, n)
 	}
@@ -128,7 +128,7 @@ func (m *stateMachine) subscribe(typeURL string, names []string) {
 
 // unsubscribe removes names from the subscription for typeURL.
 func (m *stateMachine) unsubscribe(typeURL string, names []string) {
-	s := m.nonWildcardSubscription(typeURL)
+	s := m.namedSubscription(typeURL)
 	for _, n := range names {
 		s.remove(n)
 	}
@@ -147,11 +147,10 @@ func (m *stateMachine) addName(s *subscription, name string) {
 	s.add(name)
 }
 
-// nonWildcardSubscription returns the subscription for a type that is
-// subscribed to by name. It panics for a wildcard type, because that is a
-// programming error.
-func (m *stateMachine) nonWildcardSubscription(typeURL string) *subscription {
-	s := m.getOrCreateSubscription(typeURL)
+// namedSubscription returns the subscription for a type that is subscribed to
+// by name. It panics for a wildcard type, because that is a programming error.
+func (m *stateMachine) namedSubscription(typeURL string) *subscription {
+	s := m.ensureSubscription(typeURL)
 	if s.wildcard {
 		panic("xdsclient: " + typeURL + " has a wildcard subscription; its resources cannot be subscribed to by name")
 	}

@@ -21,18 +21,18 @@ import (
 //   - toUnsubscribe holds the unsubscriptions that have not been sent yet, and
 //     is a subset of namesKnownToServer.
 type subscription struct {
-	typeURL                  string
-	wildcard                 bool
-	cachesOnlyResourceHashes bool
+	typeURL    string
+	wildcard   bool
+	hashesOnly bool
 
 	wantedNames map[string]bool
 
 	// The following fields describe the current stream.
 	initialRequestSent bool
 	gotResponse        bool
-	// initialVersionsOmitted is true if the initial request omitted the cached
+	// versionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
-	initialVersionsOmitted     bool
+	versionsOmitted            bool
 	namesKnownToServer         map[string]bool
 	toSubscribe, toUnsubscribe map[string]bool
 
@@ -43,9 +43,9 @@ type subscription struct {
 // A cacheEntry holds the accepted version of a resource, its latest rejected
 // version, or both.
 type cacheEntry struct {
-	lastAcceptedResource *Resource // Value is the SHA-256 if digestOnly is set
-	lastUpdated          time.Time
-	failure              *Failure
+	accepted    *Resource // Value is the SHA-256 if digestOnly is set
+	lastUpdated time.Time
+	failure     *Failure
 }
 
 func newSubscription(typeURL string) *subscription {
@@ -88,7 +88,7 @@ func (s *subscription) remove(name string) {
 }
 
 func (s *subscription) resetStreamState() {
-	s.initialRequestSent, s.gotResponse, s.initialVersionsOmitted = false, false, false
+	s.initialRequestSent, s.gotResponse, s.versionsOmitted = false, false, false
 	clear(s.namesKnownToServer)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)
@@ -157,14 +157,14 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	versions := make(map[string]string, len(s.entries))
 	size := 0
 	for name, e := range s.entries {
-		if e.lastAcceptedResource != nil {
-			versions[name] = e.lastAcceptedResource.Version
+		if e.accepted != nil {
+			versions[name] = e.accepted.Version
 			// 8 bytes of encoding overhead.
-			size += len(name) + len(e.lastAcceptedResource.Version) + 8
+			size += len(name) + len(e.accepted.Version) + 8
 		}
 	}
-	s.initialVersionsOmitted = size > maxInitialVersionsBytes
-	if !s.initialVersionsOmitted {
+	s.versionsOmitted = size > maxInitialVersionsBytes
+	if !s.versionsOmitted {
 		req.InitialResourceVersions = versions
 	}
 	s.initialRequestSent = true

@@ -37,7 +37,7 @@ func (r *pooledResponse) release() {
 // [pooledResponse] without copying its resource values.
 type zeroCopyProtoCodec struct {
 	encoding.CodecV2
-	pool *grpcFrameBufferPool
+	pool *framePool
 }
 
 func (c zeroCopyProtoCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -116,7 +116,7 @@ func decodeResourceFastPath(raw []byte, r *discoveryv3.Resource, typeURL *string
 	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {
 		case v == nil:
-			return errFastPathNotApplicable
+			return errNoFastPath
 		case num == resourceNameField && utf8.Valid(v):
 			r.Name = string(v)
 		case num == resourceVersionField && utf8.Valid(v):
@@ -126,7 +126,7 @@ func decodeResourceFastPath(raw []byte, r *discoveryv3.Resource, typeURL *string
 			return forEachField(v, func(num protowire.Number, _, v []byte) error {
 				switch {
 				case v == nil:
-					return errFastPathNotApplicable
+					return errNoFastPath
 				case num == anyTypeURLField && utf8.Valid(v):
 					if *typeURL != string(v) {
 						*typeURL = string(v)
@@ -135,19 +135,19 @@ func decodeResourceFastPath(raw []byte, r *discoveryv3.Resource, typeURL *string
 				case num == anyValueField:
 					r.Resource.Value = v[:len(v):len(v)]
 				default:
-					return errFastPathNotApplicable
+					return errNoFastPath
 				}
 				return nil
 			})
 		default:
-			return errFastPathNotApplicable
+			return errNoFastPath
 		}
 		return nil
 	})
 	return err == nil
 }
 
-var errFastPathNotApplicable = errors.New("not a plain resource")
+var errNoFastPath = errors.New("not a plain resource")
 
 // forEachField calls f for each field of a serialized protobuf message. f
 // receives the field number, the field's complete encoding including its tag,

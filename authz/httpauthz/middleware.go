@@ -126,7 +126,7 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 		if source != nil {
 			chain = source.Current()
 		}
-		v := guard.AuthorizeRequest(chain, read.buildRequestForEachPathForm()...)
+		v := guard.AuthorizeRequest(chain, read.pathVariants()...)
 		if v.DeniedByDryRun {
 			o.logDenial(r, v)
 		}

@@ -32,18 +32,18 @@ func badRequestf(format string, args ...any) *requestError {
 // policy evaluation.
 type parsedRequest struct {
 	authzRequest *authz.Request
-	// otherPathsToAuthorize lists additional request targets that policies must
-	// allow. See ambiguousPathForms.
-	otherPathsToAuthorize []string
-	nextHandlerRequest    *http.Request
+	// otherPaths lists additional request targets that policies must allow. See
+	// ambiguousPathForms.
+	otherPaths         []string
+	nextHandlerRequest *http.Request
 }
 
-// buildRequestForEachPathForm returns the request as it was sent, followed by
-// one copy for each other path that a handler might derive from it, such as
-// /a/b for /a%2Fb. The policies must allow all of them.
-func (r *parsedRequest) buildRequestForEachPathForm() []*authz.Request {
+// pathVariants returns the request as it was sent, followed by one copy for
+// each other path that a handler might derive from it, such as /a/b for /a%2Fb.
+// The policies must allow all of them.
+func (r *parsedRequest) pathVariants() []*authz.Request {
 	all := []*authz.Request{r.authzRequest}
-	for _, target := range r.otherPathsToAuthorize {
+	for _, target := range r.otherPaths {
 		other := *r.authzRequest
 		other.Path, other.OtherPaths = target, nil
 		all = append(all, &other)
@@ -143,10 +143,10 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 			return badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is "+
 				"longer than %d bytes", maxAmbiguousURLPathBytes)
 		}
-		for _, resolved := range others.decodedOrCleanedPaths {
-			out.otherPathsToAuthorize = append(out.otherPathsToAuthorize, resolved+query)
+		for _, resolved := range others.normalized {
+			out.otherPaths = append(out.otherPaths, resolved+query)
 		}
-		out.authzRequest.OtherPaths = others.pathsInEveryEncoding
+		out.authzRequest.OtherPaths = others.encodings
 	}
 	if path != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		forward, err := withPath(r, path, query)

@@ -17,14 +17,14 @@ import (
 // Windows), or put the decoded path in a URL for another server, which decodes
 // it again.
 type ambiguousPathForms struct {
-	// decodedOrCleanedPaths lists the interpretations that refer to a different
-	// path than the original, such as /a/b for /a%2Fb. Policies must allow each
-	// of them as well. They are in the mesh's normalized form.
-	decodedOrCleanedPaths []string
-	// pathsInEveryEncoding lists every interpretation in every spelling that a
-	// policy might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them
-	// may be denied.
-	pathsInEveryEncoding []string
+	// normalized lists the interpretations that refer to a different path than
+	// the original, such as /a/b for /a%2Fb. Policies must allow each of them
+	// as well. They are in the mesh's normalized form.
+	normalized []string
+	// encodings lists every interpretation in every spelling that a policy
+	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
+	// denied.
+	encodings []string
 }
 
 // maxAmbiguousURLPathBytes is the maximum length in bytes of a path that has
@@ -58,8 +58,8 @@ func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool)
 		if !ok {
 			return r, false
 		}
-		if resolved != normalizedPath && !slices.Contains(r.decodedOrCleanedPaths, resolved) {
-			r.decodedOrCleanedPaths = append(r.decodedOrCleanedPaths, resolved)
+		if resolved != normalizedPath && !slices.Contains(r.normalized, resolved) {
+			r.normalized = append(r.normalized, resolved)
 		}
 		for _, variant := range []string{text, percentDecode(resolved)} {
 			r.addEncodingVariants(normalizedPath, variant)
@@ -89,18 +89,18 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addEncodingVariants appends several spellings of one path to
-// r.pathsInEveryEncoding, because a policy might use any of them. text is the
-// decoded path. The spellings are text itself and its percent-encoded forms,
-// such as /a b and /a%20b. A spelling that equals normalizedPath is skipped.
+// addEncodingVariants appends several spellings of one path to r.encodings,
+// because a policy might use any of them. text is the decoded path. The
+// spellings are text itself and its percent-encoded forms, such as /a b and
+// /a%20b. A spelling that equals normalizedPath is skipped.
 //
 // Reserved characters such as "@" are added both escaped and unescaped.
 // Applications escape them when encoding a single segment, but not when
 // encoding a whole URL.
 func (r *ambiguousPathForms) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(r.pathsInEveryEncoding, s) {
-			r.pathsInEveryEncoding = append(r.pathsInEveryEncoding, s)
+		if s != normalizedPath && !slices.Contains(r.encodings, s) {
+			r.encodings = append(r.encodings, s)
 		}
 	}
 	add(text)

@@ -18,7 +18,7 @@ func stripUnsafeUpgrades(r *http.Request) *http.Request {
 	var kept []string
 	offers := strings.Split(strings.Join(r.Header["Upgrade"], ","), ",")
 	for _, offer := range offers {
-		if !isUpgradeToHTTPOrTLS(offer) {
+		if !isUnsafeUpgrade(offer) {
 			kept = append(kept, offer)
 		}
 	}
@@ -35,7 +35,7 @@ func stripUnsafeUpgrades(r *http.Request) *http.Request {
 	return &out
 }
 
-func isUpgradeToHTTPOrTLS(protocol string) bool {
+func isUnsafeUpgrade(protocol string) bool {
 	// As in HTTP/2.0 or TLS/1.3.
 	name, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(protocol)), "/")
 	return slices.Contains([]string{"h2c", "h2", "http", "tls"}, name)

@@ -138,9 +138,9 @@ type Rules struct {
 	Skipped []Skipped
 	Notes   []Note
 
-	isForTCPFilterChain bool
-	forZtunnel          bool
-	version             Version
+	tcp        bool
+	forZtunnel bool
+	version    Version
 }
 
 // Compile translates the policies that apply to the target t into RBAC rules.
@@ -148,7 +148,7 @@ type Rules struct {
 // [errors.Join].
 func Compile(policies []Policy, t Target) (*Rules, error) {
 	t = t.withDefaults()
-	out := &Rules{isForTCPFilterChain: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
+	out := &Rules{tcp: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
 	var custom []*Policy
 	var errs []error
 	for i := range policies {
@@ -157,9 +157,9 @@ func Compile(policies []Policy, t Target) (*Rules, error) {
 			errs = append(errs, problems...)
 			continue
 		}
-		reason := t.policyNotApplicableReason("AuthorizationPolicy", p.Namespace, p.Spec)
+		reason := t.skipReason("AuthorizationPolicy", p.Namespace, p.Spec)
 		if reason == "" {
-			reason = t.explainWhyNotSentToZtunnel(p)
+			reason = t.ztunnelSkipReason(p)
 		}
 		if reason != "" {
 			out.recordSkippedPolicy(p, reason)
@@ -211,7 +211,7 @@ func (t *Target) policyAttachmentErrors(p *Policy) []error {
 	}
 	c := policyValidator{version: t.Version, wrapError: p.wrapError}
 	if !t.Unvalidated {
-		c.checkSelectorAndTargetRefs(p.Spec)
+		c.checkAttachment(p.Spec)
 	}
 	return c.errs
 }
@@ -244,7 +244,7 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	default:
 		return unknownActionError(p)
 	}
-	return r.translatePolicy(p, t, pair.getOrCreateRBACRules(r.isDryRun(p), action), "")
+	return r.translatePolicy(p, t, pair.ensureRules(r.isDryRun(p), action), "")
 }
 
 // isDryRun reports whether p is a dry run according to its annotation. If the
@@ -262,10 +262,9 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// getOrCreateRBACRules returns the shadow rules of p if dryRun is set, and the
-// enforced rules otherwise. It creates them with the given action if they are
-// nil.
-func (p *Pair) getOrCreateRBACRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
+// ensureRules returns the shadow rules of p if dryRun is set, and the enforced
+// rules otherwise. It creates them with the given action if they are nil.
+func (p *Pair) ensureRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
 		rules = &p.Shadow
@@ -301,10 +300,10 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, ruleSet *rbacv3.RBAC, pref
 		if err != nil {
 			return fmt.Errorf("rules[%d].%w", i, err)
 		}
-		for _, reason := range tr.reasonsForDroppedParts {
+		for _, reason := range tr.dropped {
 			r.recordSkippedPolicy(p, fmt.Sprintf("rules[%d]: %s", i, reason))
 		}
-		for _, text := range tr.overlyBroadValueNotes {
+		for _, text := range tr.broadValues {
 			r.addNote(p, fmt.Sprintf("rules[%d]: %s", i, text))
 		}
 		if policy != nil {

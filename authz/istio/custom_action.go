@@ -20,7 +20,7 @@ import (
 const (
 	extAuthzPolicyNamePrefix    = "istio-ext-authz"
 	extAuthzStatPrefix          = "istio_ext_authz_"
-	extAuthzPolicyIDMetadataKey = extAuthzStatPrefix + "shadow_effective_policy_id"
+	extAuthzPolicyKey           = extAuthzStatPrefix + "shadow_effective_policy_id"
 	badProviderPolicyNameSuffix = "-deny-due-to-bad-CUSTOM-action"
 	httpRBACFilter              = "envoy.filters.http.rbac"
 	tcpRBACFilter               = "envoy.filters.network.rbac"
@@ -59,7 +59,7 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 		// Before 1.30, all policies form one group, which supports only one
 		// provider.
 		name, key, prefix := p.Spec.GetProvider().GetName(), "", extAuthzPolicyNamePrefix+"-"
-		if t.Version.groupsCustomPoliciesByProvider() {
+		if t.Version.groupsByProvider() {
 			key = name
 			if name != "" {
 				prefix += name + "-"
@@ -70,15 +70,15 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 			g = &extAuthzPolicyGroup{}
 			groups[key] = g
 		}
-		g.extensionProviderNames = insertSorted(g.extensionProviderNames, name)
+		g.providers = insertSorted(g.providers, name)
 		dry := r.isDryRun(p)
-		if dry && t.Version.groupsCustomPoliciesByProvider() {
+		if dry && t.Version.groupsByProvider() {
 			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.rbacRules.getOrCreateRBACRules(dry, rbacv3.RBAC_DENY),
+		if err := r.translatePolicy(p, t, g.rbacRules.ensureRules(dry, rbacv3.RBAC_DENY),
 			prefix); err != nil {
 			return p.wrapError(err)
 		}
@@ -102,8 +102,8 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 // buildFilters later applies istiod's special cases, such as denying requests
 // if the extension provider is unusable.
 type extAuthzPolicyGroup struct {
-	extensionProviderNames []string // sorted
-	rbacRules              Pair
+	providers []string // sorted
+	rbacRules Pair
 }
 
 func insertSorted(sorted []string, s string) []string {
@@ -121,13 +121,13 @@ func insertSorted(sorted []string, s string) []string {
 // groups names all groups of CUSTOM policies for the proxy t. It is used to
 // detect that the policies need more than one provider.
 func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
-	c := &Custom{Provider: g.extensionProviderNames[0]}
+	c := &Custom{Provider: g.providers[0]}
 	p := providers[c.Provider]
 	switch {
-	case len(g.extensionProviderNames) > 1:
+	case len(g.providers) > 1:
 		c.Provider = ""
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
-			"supports only one", strings.Join(g.extensionProviderNames, ", "), t.Version)
+			"supports only one", strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
 			strings.Join(groups, ", "), multipleProvidersEnvVar)
@@ -143,7 +143,7 @@ func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvide
 	}
 	prefix := extAuthzPolicyNamePrefix
 	c.Shadow = g.rbacRules.Enforced
-	if t.Version.groupsCustomPoliciesByProvider() {
+	if t.Version.groupsByProvider() {
 		prefix += "-" + c.Provider
 		if c.Shadow == nil {
 			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
@@ -168,7 +168,7 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		if c.Bad != "" && (c.Provider == name || !t.Version.groupsCustomPoliciesByProvider()) {
+		if c.Bad != "" && (c.Provider == name || !t.Version.groupsByProvider()) {
 			r.addNote(p, "all requests that match its rules are denied: "+c.Bad)
 			return
 		}
@@ -197,6 +197,6 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 // ext_authz filter. It matches if the named RBAC filter matched a policy whose
 // key starts with policyPrefix.
 func newExtAuthzEnabledMatcher(filter, policyPrefix string) *matcherv3.MetadataMatcher {
-	return metadataMatcher(filter, []string{extAuthzPolicyIDMetadataKey},
+	return metadataMatcher(filter, []string{extAuthzPolicyKey},
 		stringValueMatcher(prefixMatcher(policyPrefix)))
 }

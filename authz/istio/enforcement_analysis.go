@@ -39,7 +39,7 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 }
 
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
-	e := &policyEnforcementAnalyzer{
+	e := &analyzer{
 		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
 		proxiesAlreadyInResult: map[EnforcedBy]bool{},
 	}
@@ -61,9 +61,8 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	return e.analysisResult
 }
 
-// A policyEnforcementAnalyzer holds the state for determining which proxies
-// enforce one policy.
-type policyEnforcementAnalyzer struct {
+// A analyzer holds the state for determining which proxies enforce one policy.
+type analyzer struct {
 	mesh                   *meshIndex
 	policy                 *Policy
 	version                Version
@@ -72,21 +71,21 @@ type policyEnforcementAnalyzer struct {
 	proxiesAlreadyInResult map[EnforcedBy]bool // the entries of result.By
 }
 
-func (e *policyEnforcementAnalyzer) action() securityv1beta1.AuthorizationPolicy_Action {
+func (e *analyzer) action() securityv1beta1.AuthorizationPolicy_Action {
 	return e.policy.Spec.GetAction()
 }
 
-func (e *policyEnforcementAnalyzer) isAllowPolicy() bool {
+func (e *analyzer) isAllowPolicy() bool {
 	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
 // isDryRun reports whether the policy is annotated as a dry run.
-func (e *policyEnforcementAnalyzer) isDryRun() bool {
+func (e *analyzer) isDryRun() bool {
 	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // an invalid value means false
 	return dry
 }
 
-func (e *policyEnforcementAnalyzer) addEnforcingProxy(enforcer Enforcer, name, guards Object, l7 bool) {
+func (e *analyzer) addEnforcingProxy(enforcer Enforcer, name, guards Object, l7 bool) {
 	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
 	if !e.proxiesAlreadyInResult[b] {
 		e.proxiesAlreadyInResult[b] = true
@@ -94,7 +93,7 @@ func (e *policyEnforcementAnalyzer) addEnforcingProxy(enforcer Enforcer, name, g
 	}
 }
 
-func (e *policyEnforcementAnalyzer) recordMissingObject(o Object) {
+func (e *analyzer) recordMissingObject(o Object) {
 	if !slices.Contains(e.analysisResult.Unknown, o) {
 		e.analysisResult.Unknown = append(e.analysisResult.Unknown, o)
 	}
@@ -126,9 +125,9 @@ func (g *Gateway) Takes(traffic string) bool {
 	return g.For == traffic
 }
 
-// namespaceAndServiceAccount returns the namespace and service account of the
-// gateway's SPIFFE identity.
-func (g *Gateway) namespaceAndServiceAccount() (namespace, account string) {
+// account returns the namespace and service account of the gateway's SPIFFE
+// identity.
+func (g *Gateway) account() (namespace, account string) {
 	if g.ServiceAccount == "" {
 		return g.Namespace, g.Name
 	}
@@ -138,7 +137,7 @@ func (g *Gateway) namespaceAndServiceAccount() (namespace, account string) {
 // principal returns the gateway's identity as it is written in a policy, using
 // the default trust domain cluster.local.
 func (g *Gateway) principal() string {
-	ns, sa := g.namespaceAndServiceAccount()
+	ns, sa := g.account()
 	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
 }
 

@@ -23,11 +23,11 @@ const (
 	tcpStatPrefix     = "tcp."
 )
 
-// statPrefixForDryRunRules returns the value for the shadow_rules_stat_prefix
-// field of Envoy's RBAC filter. istiod uses one prefix for dry-run ALLOW rules
-// and another for dry-run DENY rules. If p has no dry-run rules, the result is
-// the ALLOW prefix, as in istiod.
-func (p Pair) statPrefixForDryRunRules() string {
+// dryRunPrefix returns the value for the shadow_rules_stat_prefix field of
+// Envoy's RBAC filter. istiod uses one prefix for dry-run ALLOW rules and
+// another for dry-run DENY rules. If p has no dry-run rules, the result is the
+// ALLOW prefix, as in istiod.
+func (p Pair) dryRunPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
 		return dryRunDenyPrefix
@@ -51,18 +51,18 @@ func (c *Custom) rbacShadowRulesStatPrefix() string {
 // An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
 // filter that follows it.
 type rbacFilter struct {
-	enforcedAndDryRunRules Pair
-	shadowStatPrefix       string
-	extAuthzProviderName   string
-	extAuthz               proto.Message // nil if no provider is called
+	rules            Pair
+	shadowStatPrefix string
+	provider         string
+	extAuthz         proto.Message // nil if no provider is called
 }
 
-// auditDenyAllowFilters returns the filters for the AUDIT, DENY and ALLOW
-// actions, in evaluation order.
-func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
+// standardFilters returns the filters for the AUDIT, DENY and ALLOW actions, in
+// evaluation order.
+func (r *Rules) standardFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, rbacFilter{enforcedAndDryRunRules: p, shadowStatPrefix: p.statPrefixForDryRunRules()})
+			out = append(out, rbacFilter{rules: p, shadowStatPrefix: p.dryRunPrefix()})
 		}
 	}
 	return out
@@ -73,13 +73,13 @@ func (r *Rules) auditDenyAllowFilters() (out []rbacFilter) {
 func (r *Rules) customActionFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		f := rbacFilter{enforcedAndDryRunRules: c.Pair, shadowStatPrefix: c.rbacShadowRulesStatPrefix()}
+		f := rbacFilter{rules: c.Pair, shadowStatPrefix: c.rbacShadowRulesStatPrefix()}
 		switch {
 		case c.Bad != "":
-		case r.isForTCPFilterChain:
-			f.extAuthzProviderName, f.extAuthz = c.Provider, c.Network
+		case r.tcp:
+			f.provider, f.extAuthz = c.Provider, c.Network
 		default:
-			f.extAuthzProviderName, f.extAuthz = c.Provider, c.HTTP
+			f.provider, f.extAuthz = c.Provider, c.HTTP
 		}
 		out = append(out, f)
 	}
@@ -88,14 +88,14 @@ func (r *Rules) customActionFilters() (out []rbacFilter) {
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
 	return &httprbacv3.RBAC{
-		Rules: f.enforcedAndDryRunRules.Enforced, ShadowRules: f.enforcedAndDryRunRules.Shadow,
+		Rules: f.rules.Enforced, ShadowRules: f.rules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 	}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	return &networkrbacv3.RBAC{
-		Rules: f.enforcedAndDryRunRules.Enforced, ShadowRules: f.enforcedAndDryRunRules.Shadow,
+		Rules: f.rules.Enforced, ShadowRules: f.rules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 		StatPrefix:            tcpStatPrefix,
 	}
@@ -106,7 +106,7 @@ func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 // policies; use [Rules.HTTPFilters] to include them.
 func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	var out []*httprbacv3.RBAC
-	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.standardFilters()...) {
 		out = append(out, f.httpConfig())
 	}
 	return out
@@ -116,7 +116,7 @@ func (r *Rules) HTTP() []*httprbacv3.RBAC {
 // must have been compiled for a Target with TCP set.
 func (r *Rules) Network() []*networkrbacv3.RBAC {
 	var out []*networkrbacv3.RBAC
-	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.standardFilters()...) {
 		out = append(out, f.networkConfig())
 	}
 	return out
@@ -138,7 +138,7 @@ func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilt
 	}
 	add(r.customActionFilters())
 	out = append(out, authnFilters...)
-	add(r.auditDenyAllowFilters())
+	add(r.standardFilters())
 	return out
 }
 
@@ -146,7 +146,7 @@ func (r *Rules) HTTPFilters(authnFilters ...*hcmv3.HttpFilter) []*hcmv3.HttpFilt
 // The rules must have been compiled for a Target with TCP set.
 func (r *Rules) NetworkFilters() []*listenerv3.Filter {
 	var out []*listenerv3.Filter
-	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.standardFilters()...) {
 		out = append(out, networkFilter(tcpRBACFilter, f.networkConfig()))
 		if f.extAuthz != nil {
 			out = append(out, networkFilter(networkExtAuthzFilter, f.extAuthz))
@@ -183,21 +183,21 @@ func toAny(m proto.Message) *anypb.Any {
 // matches those rules.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
-	for _, f := range append(r.customActionFilters(), r.auditDenyAllowFilters()...) {
+	for _, f := range append(r.customActionFilters(), r.standardFilters()...) {
 		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
-		if r.isForTCPFilterChain {
+		if r.tcp {
 			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }
 		}
 		compiled, err := compile()
 		if err != nil {
 			return nil, err
 		}
-		if !r.version.ignoresCaseOfHostHeader() { // match this release's Envoy waypoints
+		if !r.version.ignoresHostCase() { // match this release's Envoy waypoints
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}
 		chain = append(chain, authz.Stage{
-			Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.extAuthzProviderName,
+			Shadow: compiled.Shadow, Enforced: compiled.Enforced, Provider: f.provider,
 		})
 	}
 	return chain, nil

@@ -67,7 +67,7 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
 	headers := mustCompile(t, target,
 		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
-	headers.isForTCPFilterChain = true
+	headers.tcp = true
 	for want, rules := range map[string]*Rules{
 		"** must be the last wildcard": template, "headers are not available in a network filter": headers,
 	} {

@@ -61,7 +61,7 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 		}
 		if config.GetName() == "" {
 			errs = append(errs, errors.New("name is required"))
-		} else if t.Version.groupsCustomPoliciesByProvider() && !isValidProviderName(config.GetName()) {
+		} else if t.Version.groupsByProvider() && !isValidProviderName(config.GetName()) {
 			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and "+
 				"hyphens, and must not start or end with a hyphen", config.GetName()))
 		}
@@ -185,7 +185,7 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 		values []string
 	}{
 		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()},
-		{"includeHeadersInCheck", getLegacyExtAuthzHeaderList(c)},
+		{"includeHeadersInCheck", legacyHeaders(c)},
 		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()},
 		{"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
@@ -198,10 +198,9 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 	return errs
 }
 
-// getLegacyExtAuthzHeaderList returns includeHeadersInCheck, the deprecated
-// predecessor of includeRequestHeadersInCheck. It is used only if the newer
-// field is empty.
-func getLegacyExtAuthzHeaderList(c *httpProvider) []string {
+// legacyHeaders returns includeHeadersInCheck, the deprecated predecessor of
+// includeRequestHeadersInCheck. It is used only if the newer field is empty.
+func legacyHeaders(c *httpProvider) []string {
 	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, but istiod still reads it
 }
 
@@ -225,7 +224,7 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 		requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 	out.AllowedHeaders = headerNameMatchers(c.GetIncludeRequestHeadersInCheck())
 	if out.AllowedHeaders == nil {
-		out.AllowedHeaders = headerNameMatchers(getLegacyExtAuthzHeaderList(c))
+		out.AllowedHeaders = headerNameMatchers(legacyHeaders(c))
 	}
 	return out
 }

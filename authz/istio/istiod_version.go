@@ -91,11 +91,11 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// hasChangeFromReleases reports whether v includes a change that first appeared
-// in the given releases. For a backported fix, pass the first fixed release of
-// each minor version, oldest first. All minor versions after the last one
-// listed include the change.
-func (v Version) hasChangeFromReleases(releases ...Version) bool {
+// hasChange reports whether v includes a change that first appeared in the
+// given releases. For a backported fix, pass the first fixed release of each
+// minor version, oldest first. All minor versions after the last one listed
+// include the change.
+func (v Version) hasChange(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
@@ -105,45 +105,43 @@ func (v Version) hasChangeFromReleases(releases ...Version) bool {
 	return v > releases[len(releases)-1]
 }
 
-func versionFromMinorAndPatch(minor, patch Version) Version { return minor<<8 | patch }
+func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 
 // supportsServiceAccounts reports whether policies may match on service
 // accounts in release v.
 func (v Version) supportsServiceAccounts() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
+	return v.hasChange(newVersion(25, 0))
 }
 
 // supportsTrustDomains reports whether policies may match on trust domains in
 // release v.
 func (v Version) supportsTrustDomains() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 2))
+	return v.hasChange(newVersion(30, 2))
 }
 
-// requiresPolicyInGatewayNamespace reports whether v is Istio 1.25 or later,
-// which changed how policies attach to a Gateway.
+// requiresGatewayNamespace reports whether v is Istio 1.25 or later, which
+// changed how policies attach to a Gateway.
 //
 // Since 1.25, a policy that targets a Gateway must be in the Gateway's
 // namespace, and a policy in the root namespace may target the GatewayClass.
 // Earlier releases matched a Gateway by name in any namespace. They also built
 // a service's filter chains only from policies in the service's namespace.
-func (v Version) requiresPolicyInGatewayNamespace() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
+func (v Version) requiresGatewayNamespace() bool {
+	return v.hasChange(newVersion(25, 0))
 }
 
 // validatesPathTemplatesStrictly reports whether release v requires that {**}
 // is the last wildcard in a path template, and that literal segments consist of
 // valid path characters.
 func (v Version) validatesPathTemplatesStrictly() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 0))
+	return v.hasChange(newVersion(25, 0))
 }
 
-// escapesServiceAccountsInRegex reports whether release v escapes service
-// account names when it inserts them into a regular expression
-// (CVE-2026-39350). Namespaces and principals were fixed later; see
-// escapesIdentitiesInRegex.
-func (v Version) escapesServiceAccountsInRegex() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 9), versionFromMinorAndPatch(28, 6),
-		versionFromMinorAndPatch(29, 2))
+// escapesServiceAccounts reports whether release v escapes service account
+// names when it inserts them into a regular expression (CVE-2026-39350).
+// Namespaces and principals were fixed later; see escapesIdentitiesInRegex.
+func (v Version) escapesServiceAccounts() bool {
+	return v.hasChange(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
 // These constants list the first releases that escape names in regular
@@ -154,61 +152,58 @@ const (
 )
 
 func (v Version) escapesIdentitiesInRegex() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(28, 7), versionFromMinorAndPatch(29, 3))
+	return v.hasChange(newVersion(28, 7), newVersion(29, 3))
 }
 
-// groupsCustomPoliciesByProvider reports whether release v groups CUSTOM
-// policies by extension provider and includes the provider's name in their
-// keys.
-func (v Version) groupsCustomPoliciesByProvider() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 0))
+// groupsByProvider reports whether release v groups CUSTOM policies by
+// extension provider and includes the provider's name in their keys.
+func (v Version) groupsByProvider() bool {
+	return v.hasChange(newVersion(30, 0))
 }
 
 // supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
 // declare space-delimited claims in release v.
 func (v Version) supportsSpaceDelimitedClaims() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(28, 0))
+	return v.hasChange(newVersion(28, 0))
 }
 
 // canRequireJWT reports whether a RequestAuthentication may require a token in
 // release v.
 func (v Version) canRequireJWT() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(32, 0))
+	return v.hasChange(newVersion(32, 0))
 }
 
 // hasUnforgeableFallbackJWKS reports whether release v replaces a JWKS that it
 // could not fetch with a key whose private key was discarded. In earlier
 // releases, the private key was published in istiod's source code.
 func (v Version) hasUnforgeableFallbackJWKS() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(27, 8), versionFromMinorAndPatch(28, 5),
-		versionFromMinorAndPatch(29, 1))
+	return v.hasChange(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
-// matchesHTTPMethodIgnoringCase reports whether release v matches methods
+// ignoresMethodCase reports whether release v matches methods
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
-func (v Version) matchesHTTPMethodIgnoringCase() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(29, 9), versionFromMinorAndPatch(30, 6),
-		versionFromMinorAndPatch(31, 2))
+func (v Version) ignoresMethodCase() bool {
+	return v.hasChange(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
-// ignoresCaseOfHostHeader reports whether release v matches conditions on
+// ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
-func (v Version) ignoresCaseOfHostHeader() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
+func (v Version) ignoresHostCase() bool {
+	return v.hasChange(newVersion(30, 8), newVersion(31, 4))
 }
 
-// readsSourceIPFromHBONEPeer reports whether release v matches ipBlocks and
-// source.ip against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier
-// releases, an Envoy waypoint compared them with one of its internal addresses.
-func (v Version) readsSourceIPFromHBONEPeer() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(30, 8), versionFromMinorAndPatch(31, 4))
+// readsPeerIP reports whether release v matches ipBlocks and source.ip against
+// the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases, an Envoy
+// waypoint compared them with one of its internal addresses.
+func (v Version) readsPeerIP() bool {
+	return v.hasChange(newVersion(30, 8), newVersion(31, 4))
 }
 
-// omitsDryRunPoliciesFromZtunnel reports whether istiod version v respects the
-// dry-run annotation on policies for ztunnel. Releases before 1.25.2 ignore the
+// omitsZtunnelDryRun reports whether istiod version v respects the dry-run
+// annotation on policies for ztunnel. Releases before 1.25.2 ignore the
 // annotation, so ztunnel enforces dry-run policies.
-func (v Version) omitsDryRunPoliciesFromZtunnel() bool {
-	return v.hasChangeFromReleases(versionFromMinorAndPatch(25, 2))
+func (v Version) omitsZtunnelDryRun() bool {
+	return v.hasChange(newVersion(25, 2))
 }

@@ -4,11 +4,11 @@ import "testing"
 
 func TestParseVersion(t *testing.T) {
 	for s, want := range map[string]Version{
-		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": versionFromMinorAndPatch(27, 3),
-		"1.29.1-distroless": versionFromMinorAndPatch(29, 1),
-		"1.31.0-rc.0":       versionFromMinorAndPatch(31, 0), "1.32.0": V132, "1.32.1": versionFromMinorAndPatch(32, 1),
-		"1.32.9": versionFromMinorAndPatch(32, 9), "1.40.2": V132,
-		"1.28.300": versionFromMinorAndPatch(28, 255), "1.300": V132,
+		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3),
+		"1.29.1-distroless": newVersion(29, 1),
+		"1.31.0-rc.0":       newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1),
+		"1.32.9": newVersion(32, 9), "1.40.2": V132,
+		"1.28.300": newVersion(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
 			t.Errorf("ParseVersion(%q) = %v, %v, want %v", s, got, err, want)
@@ -19,7 +19,7 @@ func TestParseVersion(t *testing.T) {
 			t.Errorf("%q: %v, want an error", s, got)
 		}
 	}
-	if got := versionFromMinorAndPatch(27, 3).String(); got != "1.27.3" {
+	if got := newVersion(27, 3).String(); got != "1.27.3" {
 		t.Errorf(`version = %q, want "1.27.3"`, got)
 	}
 	if Newest.String() != V132.String() {
@@ -51,24 +51,24 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 		since string
 	}{
 		"service accounts":       {Version.supportsServiceAccounts, "- 0 0 0 0 0 0 0"},
-		"policies for a class":   {Version.requiresPolicyInGatewayNamespace, "- 0 0 0 0 0 0 0"},
+		"policies for a class":   {Version.requiresGatewayNamespace, "- 0 0 0 0 0 0 0"},
 		"templates checked":      {Version.validatesPathTemplatesStrictly, "- 0 0 0 0 0 0 0"},
 		"claims with spaces":     {Version.supportsSpaceDelimitedClaims, "- - - - 0 0 0 0"},
 		"required tokens":        {Version.canRequireJWT, "- - - - - - - - 0"},
-		"accounts quoted":        {Version.escapesServiceAccountsInRegex, "- - - 9 6 2 0 0"},
+		"accounts quoted":        {Version.escapesServiceAccounts, "- - - 9 6 2 0 0"},
 		"names quoted":           {Version.escapesIdentitiesInRegex, "- - - - 7 3 0 0"},
 		"discarded key":          {Version.hasUnforgeableFallbackJWKS, "- - - 8 5 1 0 0"},
-		"providers told apart":   {Version.groupsCustomPoliciesByProvider, "- - - - - - 0 0"},
+		"providers told apart":   {Version.groupsByProvider, "- - - - - - 0 0"},
 		"trust domains":          {Version.supportsTrustDomains, "- - - - - - 2 0"},
-		"dry run before ztunnel": {Version.omitsDryRunPoliciesFromZtunnel, "- 2 0 0 0 0 0 0"},
-		"methods in any case":    {Version.matchesHTTPMethodIgnoringCase, "- - - - - 9 6 2"},
-		"hosts in any case":      {Version.ignoresCaseOfHostHeader, "- - - - - - 8 4"},
-		"the tunnel's client":    {Version.readsSourceIPFromHBONEPeer, "- - - - - - 8 4"},
+		"dry run before ztunnel": {Version.omitsZtunnelDryRun, "- 2 0 0 0 0 0 0"},
+		"methods in any case":    {Version.ignoresMethodCase, "- - - - - 9 6 2"},
+		"hosts in any case":      {Version.ignoresHostCase, "- - - - - - 8 4"},
+		"the tunnel's client":    {Version.readsPeerIP, "- - - - - - 8 4"},
 	} {
 		for i := range 8 {
 			first := change.since[2*i]
 			for patch := range Version(12) {
-				v := versionFromMinorAndPatch(Version(24+i), patch)
+				v := newVersion(Version(24+i), patch)
 				if want := first != '-' && patch >= Version(first-'0'); change.has(v) != want {
 					t.Errorf("%s: has(%s) = %v, want %v", name, v, !want, want)
 				}

@@ -84,7 +84,7 @@ const placeholderJWKS = `{
 // If the fetch fails, inlineJWKS returns placeholderJWKS and adds a warning to
 // a.Notes. For older istiod releases it returns an error instead, because their
 // placeholder has a publicly known private key and lets anyone forge tokens.
-func (a *Authentication) inlineJWKS(r jwtRuleWithSourceResource, t *Target) (string, error) {
+func (a *Authentication) inlineJWKS(r sourcedJWTRule, t *Target) (string, error) {
 	if keys := r.GetJwks(); keys != "" && (t.JWKSFetch == FetchByIstiod || r.GetJwksUri() == "") {
 		return keys, nil
 	}

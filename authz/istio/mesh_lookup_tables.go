@@ -25,7 +25,7 @@ type meshIndex struct {
 
 	workloadIsRestrictedCache        map[*Workload]bool
 	servicesReachableWithoutWaypoint map[*Gateway][]*Service
-	tcpServicesByWaypoint            map[*Gateway][]*Service
+	tcpServices                      map[*Gateway][]*Service
 	gatewayCanReachNamespace         map[gatewayNamespacePair]bool
 }
 
@@ -47,7 +47,7 @@ type namespaceLabelIndex[T any] struct {
 	byLabel               map[string][]T // keys have the form app=cart
 }
 
-func (b labelIndex[T]) getOrCreateNamespaceIndex(namespace string) *namespaceLabelIndex[T] {
+func (b labelIndex[T]) ensureNamespace(namespace string) *namespaceLabelIndex[T] {
 	if b[namespace] == nil {
 		b[namespace] = &namespaceLabelIndex[T]{byLabel: map[string][]T{}}
 	}
@@ -62,7 +62,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
 		servicesByWorkload: map[*Workload][]*Service{}, sliceIndexByService: map[*Service]int{},
 		workloadIsRestrictedCache: map[*Workload]bool{}, servicesReachableWithoutWaypoint: map[*Gateway][]*Service{},
-		tcpServicesByWaypoint:    map[*Gateway][]*Service{},
+		tcpServices:              map[*Gateway][]*Service{},
 		gatewayCanReachNamespace: map[gatewayNamespacePair]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
@@ -71,7 +71,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 	}
 	for i := range m.Workloads {
 		w := &m.Workloads[i]
-		in := x.workloads.getOrCreateNamespaceIndex(w.Namespace)
+		in := x.workloads.ensureNamespace(w.Namespace)
 		in.allObjects = append(in.allObjects, w)
 		for k, v := range w.Labels {
 			in.byLabel[k+"="+v] = append(in.byLabel[k+"="+v], w)
@@ -88,7 +88,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 		if g := x.waypointOfService(s); g != nil {
 			x.servicesByWaypoint[g] = append(x.servicesByWaypoint[g], s)
 			if _, tcp := s.portsByProtocol(); len(tcp) > 0 {
-				x.tcpServicesByWaypoint[g] = append(x.tcpServicesByWaypoint[g], s)
+				x.tcpServices[g] = append(x.tcpServices[g], s)
 			}
 		}
 		for _, w := range x.workloadsOfService(s) {
@@ -100,7 +100,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 		if len(targetRefs(p.Spec)) > 0 {
 			continue
 		}
-		in := x.policies.getOrCreateNamespaceIndex(p.Namespace)
+		in := x.policies.ensureNamespace(p.Namespace)
 		if labels := p.Spec.GetSelector().GetMatchLabels(); len(labels) > 0 {
 			k := slices.Min(slices.Collect(maps.Keys(labels)))
 			in.byLabel[k+"="+labels[k]] = append(in.byLabel[k+"="+labels[k]], p)
@@ -137,7 +137,7 @@ func (x *meshIndex) workloadsOfService(s *Service) []*Workload {
 // workloadsWithLabels returns the workloads in namespace that have all of the
 // given labels.
 func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]string) []*Workload {
-	in := x.workloads.getOrCreateNamespaceIndex(namespace)
+	in := x.workloads.ensureNamespace(namespace)
 	candidates := in.allObjects
 	for k, v := range labels {
 		if some := in.byLabel[k+"="+v]; len(some) < len(candidates) {
@@ -155,7 +155,7 @@ func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]stri
 
 // selectedWorkloads returns the workloads that the policy applies to, in the
 // order of Mesh.Workloads.
-func (e *policyEnforcementAnalyzer) selectedWorkloads() []*Workload {
+func (e *analyzer) selectedWorkloads() []*Workload {
 	var all []*Workload
 	if e.policy.Namespace != e.rootNamespace {
 		all = e.mesh.workloadsWithLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
@@ -169,7 +169,7 @@ func (e *policyEnforcementAnalyzer) selectedWorkloads() []*Workload {
 
 // servicesInScope returns the services in the policy's namespace, or all
 // services if the policy is in the root namespace.
-func (e *policyEnforcementAnalyzer) servicesInScope() []*Service {
+func (e *analyzer) servicesInScope() []*Service {
 	if e.policy.Namespace != e.rootNamespace {
 		return e.mesh.servicesByNamespace[e.policy.Namespace]
 	}
@@ -184,13 +184,13 @@ func (e *policyEnforcementAnalyzer) servicesInScope() []*Service {
 // apply to w. The first result lists the policies that select one of the
 // workload's labels. The second result lists the policies without selector
 // labels, grouped by namespace.
-func (e *policyEnforcementAnalyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+func (e *analyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
 	if w.Namespace != e.rootNamespace {
 		scopes = append(scopes, e.rootNamespace)
 	}
 	for _, namespace := range scopes {
-		in := e.mesh.policies.getOrCreateNamespaceIndex(namespace)
+		in := e.mesh.policies.ensureNamespace(namespace)
 		plain = append(plain, in.unlabeled)
 		for k, v := range w.Labels {
 			selecting = append(selecting, in.byLabel[k+"="+v]...)

@@ -22,9 +22,9 @@ var targetGroupByKind = map[string]string{
 	"Service": "", "ServiceEntry": istioGroup, "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
 }
 
-// policyWithSelectorOrTargetRefs is implemented by the specs of both
-// AuthorizationPolicy and RequestAuthentication.
-type policyWithSelectorOrTargetRefs interface {
+// attachedPolicy is implemented by the specs of both AuthorizationPolicy and
+// RequestAuthentication.
+type attachedPolicy interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
@@ -32,7 +32,7 @@ type policyWithSelectorOrTargetRefs interface {
 
 // targetRefs returns the resources that p targets. The older targetRef field is
 // used only if targetRefs is empty.
-func targetRefs(p policyWithSelectorOrTargetRefs) []*typev1beta1.PolicyTargetReference {
+func targetRefs(p attachedPolicy) []*typev1beta1.PolicyTargetReference {
 	refs := p.GetTargetRefs()
 	if len(refs) == 0 && p.GetTargetRef() != nil {
 		refs = []*typev1beta1.PolicyTargetReference{p.GetTargetRef()}
@@ -66,13 +66,12 @@ func (t *Target) IsSelectedBy(namespace string, spec interface {
 	if _, ok := spec.(*securityv1beta1.RequestAuthentication); ok {
 		kind = "RequestAuthentication"
 	}
-	return t.policyNotApplicableReason(kind, namespace, spec) == ""
+	return t.skipReason(kind, namespace, spec) == ""
 }
 
-// policyNotApplicableReason returns the reason why p, a policy of the given
-// kind and namespace, does not apply to the target. It returns "" if the policy
-// applies.
-func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithSelectorOrTargetRefs) string {
+// skipReason returns the reason why p, a policy of the given kind and
+// namespace, does not apply to the target. It returns "" if the policy applies.
+func (t *Target) skipReason(kind, namespace string, p attachedPolicy) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
 		return t.explainWhyPolicySkipsWorkload(namespace, p)
@@ -87,23 +86,23 @@ func (t *Target) policyNotApplicableReason(kind, namespace string, p policyWithS
 		return "is in a namespace from which this istiod version does not apply policies to this waypoint"
 	}
 	for _, ref := range refs {
-		if isSupportedTargetRef(ref) && t.isNamedByPolicyTargetRef(ref, namespace) {
+		if isSupportedTargetRef(ref) && t.isTargetedBy(ref, namespace) {
 			return ""
 		}
 	}
 	return "targets other resources"
 }
 
-// isNamedByPolicyTargetRef reports whether ref, a targetRef of a policy in the
-// given namespace, refers to the target.
-func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
+// isTargetedBy reports whether ref, a targetRef of a policy in the given
+// namespace, refers to the target.
+func (t *Target) isTargetedBy(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
 	case "Service", "ServiceEntry":
 		return slices.ContainsFunc(t.Objects, func(o Object) bool {
 			return o.Kind == ref.GetKind() && o.Name == ref.GetName() && o.Namespace == namespace
 		})
 	case "GatewayClass":
-		return t.Workload == nil && t.Version.requiresPolicyInGatewayNamespace() && namespace == t.RootNamespace &&
+		return t.Workload == nil && t.Version.requiresGatewayNamespace() && namespace == t.RootNamespace &&
 			ref.GetName() == WaypointClass
 	}
 	if t.Gateway.Name == "" || ref.GetName() != t.Gateway.Name {
@@ -112,7 +111,7 @@ func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference
 	if ns := ref.GetNamespace(); ns != "" && ns != t.Gateway.Namespace {
 		return false
 	}
-	return namespace == t.Gateway.Namespace || !t.Version.requiresPolicyInGatewayNamespace()
+	return namespace == t.Gateway.Namespace || !t.Version.requiresGatewayNamespace()
 }
 
 // seesPoliciesFromNamespace reports whether istiod considers policies from the
@@ -120,7 +119,7 @@ func (t *Target) isNamedByPolicyTargetRef(ref *typev1beta1.PolicyTargetReference
 // such as "AuthorizationPolicy". The result is always true since Istio 1.25.
 // Earlier releases search only some namespaces.
 func (t *Target) seesPoliciesFromNamespace(kind, namespace string) bool {
-	if t.Version.requiresPolicyInGatewayNamespace() {
+	if t.Version.requiresGatewayNamespace() {
 		return true
 	}
 	if kind == "AuthorizationPolicy" && len(t.Objects) > 0 {

@@ -26,14 +26,13 @@ func TestGatewayClassAttachment(t *testing.T) {
 			Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"},
 			Version: c.version, RootNamespace: "istio-system",
 		}
-		got := waypoint.policyNotApplicableReason("AuthorizationPolicy", c.namespace,
-			&securityv1beta1.AuthorizationPolicy{
-				TargetRefs: []*typev1beta1.PolicyTargetReference{
-					{Group: gatewayGroup, Kind: "GatewayClass", Name: c.name},
-				},
-			})
+		got := waypoint.skipReason("AuthorizationPolicy", c.namespace, &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{
+				{Group: gatewayGroup, Kind: "GatewayClass", Name: c.name},
+			},
+		})
 		if (got == "") != c.want {
-			t.Errorf("%v, class %s in %s: policyNotApplicableReason() = %q, want applicable = %v",
+			t.Errorf("%v, class %s in %s: skipReason() = %q, want applicable = %v",
 				c.version, c.name, c.namespace, got, c.want)
 		}
 	}
@@ -78,9 +77,9 @@ func TestWhichPoliciesApplyToGatewayAndApplicationPods(t *testing.T) {
 	} {
 		for want, target := range map[string]*Target{"gateway " + c.ofGateway: &gateway, "alone " + c.alone: &alone} {
 			_, want, _ = strings.Cut(want, " ")
-			if got := target.policyNotApplicableReason("AuthorizationPolicy", c.namespace,
+			if got := target.skipReason("AuthorizationPolicy", c.namespace,
 				c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
-				t.Errorf("policyNotApplicableReason(%s, %v) = %q, want %q", c.namespace, c.policy, got, want)
+				t.Errorf("skipReason(%s, %v) = %q, want %q", c.namespace, c.policy, got, want)
 			}
 		}
 	}
@@ -119,13 +118,13 @@ func TestGatewayAttachment(t *testing.T) {
 			Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version,
 			RootNamespace: "istio-system",
 		}
-		got := waypoint.policyNotApplicableReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
+		got := waypoint.skipReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
 			TargetRefs: []*typev1beta1.PolicyTargetReference{
 				{Group: gatewayGroup, Kind: "Gateway", Namespace: c.refNamespace, Name: "waypoint"},
 			},
 		})
 		if (got == "") != c.want {
-			t.Errorf("policyNotApplicableReason(%+v) = %q, want applicable = %v", c, got, c.want)
+			t.Errorf("skipReason(%+v) = %q, want applicable = %v", c, got, c.want)
 		}
 	}
 }

@@ -64,8 +64,7 @@ const (
 
 // misconfigurationMessageTemplates holds the warning for each kind of policy
 // misconfiguration: an ID, a description and a suggested fix. In the messages,
-// {0}, {1} and so on are replaced with the arguments of
-// policyEnforcementAnalyzer.addMisconfigurationWarning.
+// {0}, {1} and so on are replaced with the arguments of analyzer.addWarning.
 var misconfigurationMessageTemplates = [pitfallKindCount]struct{ id, text, fix string }{
 	pitfallServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
@@ -273,12 +272,10 @@ var misconfigurationIDsBySeverity = func() (out []string) {
 // that [Mesh.WhoEnforces] can report, the most severe first.
 func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 
-// addMisconfigurationWarning adds a pitfall of the given kind to the result,
-// unless an identical one is already present. field is the path of the affected
-// policy field, and args replace the placeholders in the messages.
-func (e *policyEnforcementAnalyzer) addMisconfigurationWarning(
-	kind policyMisconfigurationKind, field string, args ...any,
-) {
+// addWarning adds a pitfall of the given kind to the result, unless an
+// identical one is already present. field is the path of the affected policy
+// field, and args replace the placeholders in the messages.
+func (e *analyzer) addWarning(kind policyMisconfigurationKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))

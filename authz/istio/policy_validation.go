@@ -95,9 +95,9 @@ func (c *policyValidator) checkFieldValues(path string, values []string, validat
 	}
 }
 
-// checkSelectorAndTargetRefs validates the selector, targetRef and targetRefs
-// of an AuthorizationPolicy or RequestAuthentication.
-func (c *policyValidator) checkSelectorAndTargetRefs(p policyWithSelectorOrTargetRefs) {
+// checkAttachment validates the selector, targetRef and targetRefs of an
+// AuthorizationPolicy or RequestAuthentication.
+func (c *policyValidator) checkAttachment(p attachedPolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
 			c.addError("selector.matchLabels",
@@ -134,7 +134,7 @@ func (c *policyValidator) checkSelectorAndTargetRefs(p policyWithSelectorOrTarge
 			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
-		case ref.GetKind() == "GatewayClass" && !c.version.requiresPolicyInGatewayNamespace():
+		case ref.GetKind() == "GatewayClass" && !c.version.requiresGatewayNamespace():
 			c.addError(path+".kind",
 				fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
 					"1.25 or later", c.version))
@@ -204,7 +204,7 @@ func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operati
 		{"hosts", o.GetHosts(), nil}, {"notHosts", o.GetNotHosts(), nil},
 		{"ports", o.GetPorts(), validatePort}, {"notPorts", o.GetNotPorts(), validatePort},
 		{"methods", o.GetMethods(), nil}, {"notMethods", o.GetNotMethods(), nil},
-		{"paths", o.GetPaths(), c.validatePathOrPathTemplate}, {"notPaths", o.GetNotPaths(), c.validatePathOrPathTemplate},
+		{"paths", o.GetPaths(), c.validatePath}, {"notPaths", o.GetNotPaths(), c.validatePath},
 	}
 	empty := true
 	for _, l := range lists {
@@ -339,9 +339,9 @@ func validateTrustDomain(v string) error {
 // in RFC 3986).
 var pathSegmentRegexp = lazyregexp.New(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
-// validatePathOrPathTemplate validates the path v, which may be a template.
-// Braces are allowed only as {*} or {**}, and only as a whole segment.
-func (c *policyValidator) validatePathOrPathTemplate(v string) error {
+// validatePath validates the path v, which may be a template. Braces are
+// allowed only as {*} or {**}, and only as a whole segment.
+func (c *policyValidator) validatePath(v string) error {
 	strict := c.version.validatesPathTemplatesStrictly()
 	path := v
 	if strict {

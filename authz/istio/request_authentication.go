@@ -82,7 +82,7 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 			errs = append(errs, problems...)
 			continue
 		}
-		if reason := t.policyNotApplicableReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
+		if reason := t.skipReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
 			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, reason})
 			continue
 		}
@@ -112,7 +112,7 @@ func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
 	}
 	c := policyValidator{version: t.Version, wrapError: o.wrapError}
 	if !t.Unvalidated {
-		c.checkSelectorAndTargetRefs(o.Spec)
+		c.checkAttachment(o.Spec)
 	}
 	return c.errs
 }
@@ -125,9 +125,9 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 	return c.errs
 }
 
-// A jwtRuleWithSourceResource is a JWT rule together with the object that
-// contains it and its field path in that object.
-type jwtRuleWithSourceResource struct {
+// A sourcedJWTRule is a JWT rule together with the object that contains it and
+// its field path in that object.
+type sourcedJWTRule struct {
 	*securityv1beta1.JWTRule
 	parentResource *RequestAuthentication
 	fieldPath      string
@@ -137,7 +137,7 @@ type jwtRuleWithSourceResource struct {
 // RequestAuthentications, sorted by issuer. Rules with the same issuer are in
 // the order in which istiod finds them: the waypoint's namespace, the root
 // namespace, then the namespaces of the services.
-func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtRuleWithSourceResource {
+func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []sourcedJWTRule {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
 		namespaces = append(namespaces, o.Namespace)
@@ -145,17 +145,17 @@ func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtR
 	slices.SortStableFunc(objects, func(a, b *RequestAuthentication) int {
 		return cmp.Compare(slices.Index(namespaces, a.Namespace), slices.Index(namespaces, b.Namespace))
 	})
-	var out []jwtRuleWithSourceResource
+	var out []sourcedJWTRule
 	for _, o := range objects {
 		for i, r := range o.Spec.GetJwtRules() {
 			if r != nil {
-				out = append(out, jwtRuleWithSourceResource{r, o, fmt.Sprintf("jwtRules[%d]", i)})
+				out = append(out, sourcedJWTRule{r, o, fmt.Sprintf("jwtRules[%d]", i)})
 			}
 		}
 	}
 	// The sort is not stable, so the order of rules with the same issuer
 	// depends on the algorithm. istiod uses the same algorithm.
-	slices.SortFunc(out, func(a, b jwtRuleWithSourceResource) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
+	slices.SortFunc(out, func(a, b sourcedJWTRule) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
 	return out
 }
 
@@ -167,7 +167,7 @@ func (t *Target) jwtRulesSortedByIssuer(objects []*RequestAuthentication) []jwtR
 // is valid for at least one provider. Two providers can therefore read the same
 // header without rejecting each other's tokens. If any rule makes its token
 // mandatory, the request must instead satisfy every rule.
-func (a *Authentication) buildConfig(rules []jwtRuleWithSourceResource, t *Target) error {
+func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -219,7 +219,7 @@ func anyOfJWTRequirement(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 	}
 }
 
-func (a *Authentication) buildProvider(r jwtRuleWithSourceResource, t *Target) (*jwtv3.JwtProvider, error) {
+func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
 		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
 		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
@@ -249,7 +249,7 @@ func (a *Authentication) buildProvider(r jwtRuleWithSourceResource, t *Target) (
 
 // spaceDelimitedClaims returns the names of the claims whose value is a
 // space-delimited list, such as an OAuth scope.
-func spaceDelimitedClaims(r jwtRuleWithSourceResource, v Version) []string {
+func spaceDelimitedClaims(r sourcedJWTRule, v Version) []string {
 	if !v.supportsSpaceDelimitedClaims() {
 		return []string{"scope", "permission"}
 	}

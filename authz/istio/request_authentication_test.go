@@ -142,7 +142,7 @@ func TestJWTRuleOrder(t *testing.T) {
 // claims are sorted and include those that the rule declares.
 func TestSpaceDelimitedClaims(t *testing.T) {
 	for v, want := range map[Version][]string{V127: {"scope", "permission"}, Newest: {"permission", "roles", "scope"}} {
-		rule := jwtRuleWithSourceResource{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}
+		rule := sourcedJWTRule{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}
 		if got := spaceDelimitedClaims(rule, v); !slices.Equal(got, want) {
 			t.Errorf("spaceDelimitedClaims() in %v = %v, want %v", v, got, want)
 		}

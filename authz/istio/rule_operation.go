@@ -99,7 +99,7 @@ func hostPermission(v string) (*rbacv3.Permission, error) {
 
 func (t *ruleTranslator) methodPermission(v string) (*rbacv3.Permission, error) {
 	m := headerMatcher(":method", v)
-	if t.target.Version.matchesHTTPMethodIgnoringCase() {
+	if t.target.Version.ignoresMethodCase() {
 		m = withIgnoreCase(m)
 	}
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: m}}, nil

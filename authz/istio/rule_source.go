@@ -28,8 +28,8 @@ const (
 func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
 	return []ruleField[*rbacv3.Principal]{
 		{
-			fieldPath: path + ".principals", values: t.expandPrincipalAliases(s.GetPrincipals()),
-			notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), buildValueMatcher: t.identityPrincipal,
+			fieldPath: path + ".principals", values: t.expandAliases(s.GetPrincipals()),
+			notValues: t.expandAliases(s.GetNotPrincipals()), buildValueMatcher: t.identityPrincipal,
 		},
 		{
 			fieldPath: path + ".requestPrincipals", values: s.GetRequestPrincipals(),
@@ -79,8 +79,8 @@ func (t *ruleTranslator) translatePrincipalCondition(
 		f.buildValueMatcher, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values),
 			t.expandTrustDomains(f.notValues)
 	case key == "source.principal":
-		f.buildValueMatcher, f.values, f.notValues = t.identityPrincipal, t.expandPrincipalAliases(f.values),
-			t.expandPrincipalAliases(f.notValues)
+		f.buildValueMatcher, f.values, f.notValues = t.identityPrincipal, t.expandAliases(f.values),
+			t.expandAliases(f.notValues)
 	case key == "request.auth.principal":
 		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
 	case key == "request.auth.audiences":
@@ -111,11 +111,11 @@ func (t *ruleTranslator) newHeaderToPrincipalFunc(bracketed string) func(string)
 		m := headerMatcher(name, v)
 		switch strings.ToLower(name) {
 		case "host", ":authority": // Envoy treats these as the same header
-			if t.target.Version.ignoresCaseOfHostHeader() {
+			if t.target.Version.ignoresHostCase() {
 				m = withIgnoreCase(m)
 			}
 		case ":method":
-			if t.target.Version.matchesHTTPMethodIgnoringCase() {
+			if t.target.Version.ignoresMethodCase() {
 				m = withIgnoreCase(m)
 			}
 		}
@@ -187,8 +187,8 @@ func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedR
 	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
 		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
 		t.target.Version, v, fixedReleases)
-	if !slices.Contains(t.overlyBroadValueNotes, note) {
-		t.overlyBroadValueNotes = append(t.overlyBroadValueNotes, note)
+	if !slices.Contains(t.broadValues, note) {
+		t.broadValues = append(t.broadValues, note)
 	}
 	return v
 }
@@ -231,8 +231,8 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	if !ok {
 		ns, sa = t.policyNamespace, v
 	}
-	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
-	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccountsInRegex(), releasesEscapingServiceAccounts)
+	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccounts(), releasesEscapingServiceAccounts)
+	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccounts(), releasesEscapingServiceAccounts)
 	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
 }
 
@@ -298,7 +298,7 @@ func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 	if len(out) == 1 {
 		return out[0], nil
 	}
-	return joinPrincipalsWithOr(out), nil
+	return orPrincipals(out), nil
 }
 
 // claimValueMatcher returns a matcher for a claim that is one of values, or a

@@ -17,11 +17,11 @@ import (
 // Conditions ("when") are appended to every permission or to every principal,
 // depending on their attribute.
 type ruleTranslator struct {
-	target                 *Target
-	policyNamespace        string
-	isAllowPolicy          bool
-	reasonsForDroppedParts []string
-	overlyBroadValueNotes  []string
+	target          *Target
+	policyNamespace string
+	isAllowPolicy   bool
+	dropped         []string
+	broadValues     []string
 }
 
 // A ruleField holds one field of an AuthorizationPolicy rule together with its
@@ -53,7 +53,7 @@ func unsupportedFieldErrorf(format string, args ...any) error {
 }
 
 // errIstiodDropsRule indicates that istiod drops the whole rule. The reason has
-// already been recorded in ruleTranslator.reasonsForDroppedParts.
+// already been recorded in ruleTranslator.dropped.
 var errIstiodDropsRule = errors.New("rule left out")
 
 // translateRule translates r into an RBAC policy. It returns nil and no error
@@ -98,7 +98,7 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 	}
 	for i, from := range froms {
 		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()),
-			principals...), joinPrincipalsWithOr, notPrincipal)
+			principals...), orPrincipals, notPrincipal)
 		if err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func (t *ruleTranslator) translateWhenConditions(
 }
 
 func (t *ruleTranslator) dropRule(reason string) error {
-	t.reasonsForDroppedParts = append(t.reasonsForDroppedParts, reason+": the rule is ignored")
+	t.dropped = append(t.dropped, reason+": the rule is ignored")
 	return errIstiodDropsRule
 }
 
@@ -151,11 +151,11 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
 			if t.isAllowPolicy {
-				t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
+				t.dropped = append(t.dropped,
 					f.fieldPath+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errIstiodDropsRule
 			}
-			t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
+			t.dropped = append(t.dropped,
 				f.fieldPath+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
@@ -225,8 +225,7 @@ func (t *ruleTranslator) recordDroppedValue(path string, err error) error {
 	if t.isAllowPolicy {
 		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.reasonsForDroppedParts = append(t.reasonsForDroppedParts,
-		fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
+	t.dropped = append(t.dropped, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }
 
@@ -246,7 +245,7 @@ func notPermission(p *rbacv3.Permission) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: p}}
 }
 
-func joinPrincipalsWithOr(l []*rbacv3.Principal) *rbacv3.Principal {
+func orPrincipals(l []*rbacv3.Principal) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: l}}}
 }
 

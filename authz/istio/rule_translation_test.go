@@ -232,8 +232,8 @@ func TestExpandPrincipalAliases(t *testing.T) {
 		"old.test.org/ns/a/sa/b":  "old.test.org/ns/a/sa/b",
 		"old.test/ns/a/*":         "old.test/ns/a/*",
 	} {
-		if got := strings.Join(tr.expandPrincipalAliases([]string{principal}), " "); got != want {
-			t.Errorf("expandPrincipalAliases(%q) = %s, want %s", principal, got, want)
+		if got := strings.Join(tr.expandAliases([]string{principal}), " "); got != want {
+			t.Errorf("expandAliases(%q) = %s, want %s", principal, got, want)
 		}
 	}
 }

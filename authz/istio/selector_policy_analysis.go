@@ -15,9 +15,9 @@ const (
 // analyzeSelectorPolicy analyzes a policy without targetRefs. Such a policy
 // applies to the workloads that its selector matches or, without a selector, to
 // its whole namespace or the whole mesh.
-func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
+func (e *analyzer) analyzeSelectorPolicy() {
 	if SelectsNobody(e.policy.Spec.GetSelector()) {
-		e.addMisconfigurationWarning(pitfallEmptySelector, "selector")
+		e.addWarning(pitfallEmptySelector, "selector")
 	}
 	found := false
 	var ambient, outside []*Workload
@@ -27,7 +27,7 @@ func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 		switch g := e.gatewayOfWorkload(w); {
 		case g != nil && g.IsWaypoint():
 			if e.policy.Spec.GetSelector() != nil {
-				e.addMisconfigurationWarning(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
+				e.addWarning(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
 			}
 		case g != nil:
 			e.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
@@ -55,10 +55,10 @@ func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 		}
 		e.recordMissingObject(Object{Kind: "Workload", Namespace: where})
 	case e.policy.Spec.GetSelector() != nil:
-		e.addMisconfigurationWarning(pitfallSelectorMatchesNothing, "selector", e.policy.Namespace)
+		e.addWarning(pitfallSelectorMatchesNothing, "selector", e.policy.Namespace)
 	}
 	if len(outside) > 0 && e.policy.Spec.GetSelector() != nil {
-		e.addMisconfigurationWarning(pitfallWorkloadNotInMesh, "selector", joinWorkloadNames(outside))
+		e.addWarning(pitfallWorkloadNotInMesh, "selector", joinWorkloadNames(outside))
 	}
 	if len(ambient) > 0 {
 		e.analyzeZtunnelEnforcement(ambient)
@@ -71,7 +71,7 @@ func (e *policyEnforcementAnalyzer) analyzeSelectorPolicy() {
 // applies to gateway pods like any other pods. If it is an ALLOW policy that
 // restricts clients, addGatewaysThatEnforcePolicy also adds a warning that the
 // gateway's clients are restricted too.
-func (e *policyEnforcementAnalyzer) addGatewaysThatEnforcePolicy() {
+func (e *analyzer) addGatewaysThatEnforcePolicy() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
 		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.appliesToNamespace(g.Namespace) {
@@ -80,7 +80,7 @@ func (e *policyEnforcementAnalyzer) addGatewaysThatEnforcePolicy() {
 		e.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
 		for j, r := range e.policy.Spec.GetRules() {
 			if fields := clientIdentityFieldPaths(r); e.isAllowPolicy() && len(fields) > 0 {
-				e.addMisconfigurationWarning(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
+				e.addWarning(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
 					g.toObject(), g.Name)
 				break
 			}
@@ -90,18 +90,18 @@ func (e *policyEnforcementAnalyzer) addGatewaysThatEnforcePolicy() {
 
 // appliesToNamespace reports whether the policy can apply to workloads in
 // namespace.
-func (e *policyEnforcementAnalyzer) appliesToNamespace(namespace string) bool {
+func (e *analyzer) appliesToNamespace(namespace string) bool {
 	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
 }
 
 // selectsWorkload reports whether the policy applies to w.
-func (e *policyEnforcementAnalyzer) selectsWorkload(w *Workload) bool {
+func (e *analyzer) selectsWorkload(w *Workload) bool {
 	return e.appliesToNamespace(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
 // gatewayOfWorkload returns the Gateway that the workload w belongs to, or nil
 // if w is not the pod of a Gateway.
-func (e *policyEnforcementAnalyzer) gatewayOfWorkload(w *Workload) *Gateway {
+func (e *analyzer) gatewayOfWorkload(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
 		return nil
@@ -111,17 +111,17 @@ func (e *policyEnforcementAnalyzer) gatewayOfWorkload(w *Workload) *Gateway {
 
 // analyzeZtunnelEnforcement analyzes how ztunnel enforces the policy for the
 // given ambient workloads.
-func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
+func (e *analyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
 	if e.action() == customAction || e.action() == auditAction {
-		e.addMisconfigurationWarning(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
+		e.addWarning(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
 		return
 	}
 	if e.isDryRun() {
-		if e.version.omitsDryRunPoliciesFromZtunnel() {
-			e.addMisconfigurationWarning(pitfallDryRunNotSentToZtunnel, "")
+		if e.version.omitsZtunnelDryRun() {
+			e.addWarning(pitfallDryRunNotSentToZtunnel, "")
 			return
 		}
-		e.addMisconfigurationWarning(pitfallDryRunEnforced, "", e.version)
+		e.addWarning(pitfallDryRunEnforced, "", e.version)
 	}
 	for _, w := range workloads {
 		e.addEnforcingProxy(ByZtunnel, w.toObject(), w.toObject(), false)
@@ -129,7 +129,7 @@ func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workl
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
 		effect := analyzeRuleForZtunnel(r, e.isAllowPolicy())
-		if len(effect.unsupportedL7Fields) > 0 {
+		if len(effect.l7Fields) > 0 {
 			id := pitfallL7AllowAtZtunnel
 			if !e.isAllowPolicy() {
 				id = pitfallL7DenyAtZtunnel
@@ -137,15 +137,15 @@ func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workl
 					id = pitfallL7DenyNeverMatches
 				}
 			}
-			e.addMisconfigurationWarning(id, path+"."+effect.unsupportedL7Fields[0], joinNames(effect.unsupportedL7Fields),
+			e.addWarning(id, path+"."+effect.l7Fields[0], joinNames(effect.l7Fields),
 				joinWorkloadNames(workloads))
 		}
-		for _, f := range effect.silentlyDroppedFields {
+		for _, f := range effect.droppedFields {
 			id := pitfallTrustDomainAtZtunnel
 			if effect.ruleNeverMatches {
 				id = pitfallTrustDomainNeverMatches
 			}
-			e.addMisconfigurationWarning(id, path+"."+f)
+			e.addWarning(id, path+"."+f)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (e *policyEnforcementAnalyzer) analyzeZtunnelEnforcement(workloads []*Workl
 // ztunnels do enforce the policy, so their services appear to be protected.
 // However, those ztunnels see the waypoint as the client, not the original
 // caller.
-func (e *policyEnforcementAnalyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
+func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
 	ambient := map[*Gateway][]*Workload{} // ambient workloads behind each waypoint
@@ -210,9 +210,9 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointsIgnorePolicy(workloads []*Wor
 		if e.policy.Spec.GetSelector() == nil {
 			id = pitfallWaypointIgnoresNamespacePolicy
 		}
-		e.addMisconfigurationWarning(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
+		e.addWarning(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
 		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
-			(!e.isDryRun() || !e.version.omitsDryRunPoliciesFromZtunnel()) {
+			(!e.isDryRun() || !e.version.omitsZtunnelDryRun()) {
 			e.warnIfWaypointHidesClient(g, ambient[g])
 		}
 	}
@@ -222,10 +222,10 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointsIgnorePolicy(workloads []*Wor
 // identity on workloads behind the waypoint g. Such rules may not work as
 // intended, because the workloads' ztunnels see g as the client, not the
 // original caller.
-func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
+func (e *analyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
 	if e.isAllowPolicy() {
 		if !e.canGatewayReachAllWorkloads(g, workloads) {
-			e.addMisconfigurationWarning(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
+			e.addWarning(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
 		}
 		return
 	}
@@ -235,28 +235,27 @@ func (e *policyEnforcementAnalyzer) warnIfWaypointHidesClient(g *Gateway, worklo
 			continue
 		}
 		field := fmt.Sprintf("rules[%d].%s", i, by[0])
-		if ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, false) {
-			e.addMisconfigurationWarning(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
+		if mayMatchGateway(r, e.policy.Namespace, g, false) {
+			e.addWarning(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
 		} else {
-			e.addMisconfigurationWarning(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
+			e.addWarning(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
 		}
 	}
 }
 
-// policyMayAllowGatewayAsClient reports whether any rule of the ALLOW policy
-// being analyzed might match a connection from the gateway g to a workload's
-// ztunnel.
-func (e *policyEnforcementAnalyzer) policyMayAllowGatewayAsClient(g *Gateway) bool {
+// mayAllowGateway reports whether any rule of the ALLOW policy being analyzed
+// might match a connection from the gateway g to a workload's ztunnel.
+func (e *analyzer) mayAllowGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).ruleNeverMatches &&
-			ruleMayMatchTrafficFromGateway(r, e.policy.Namespace, g, true)
+			mayMatchGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
 // canGatewayReachAllWorkloads reports whether g is allowed as a client of every
 // one of workloads, either by this policy or by another ALLOW policy.
-func (e *policyEnforcementAnalyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload) bool {
-	if e.policyMayAllowGatewayAsClient(g) {
+func (e *analyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload) bool {
+	if e.mayAllowGateway(g) {
 		return true
 	}
 	for _, w := range workloads {
@@ -269,10 +268,9 @@ func (e *policyEnforcementAnalyzer) canGatewayReachAllWorkloads(g *Gateway, work
 
 // workloadAcceptsGatewayTraffic reports whether some ALLOW policy for the
 // workload w allows g as a client.
-func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
+func (e *analyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
-		return e.newAnalyzerForPolicy(p).isActiveAllowPolicyForWorkload(w) &&
-			e.newAnalyzerForPolicy(p).policyMayAllowGatewayAsClient(g)
+		return e.forPolicy(p).isActiveAllow(w) && e.forPolicy(p).mayAllowGateway(g)
 	}
 	selecting, plain := e.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
@@ -295,14 +293,13 @@ func (e *policyEnforcementAnalyzer) workloadAcceptsGatewayTraffic(g *Gateway, w 
 	return false
 }
 
-// newAnalyzerForPolicy returns a new query for policy p on the same mesh.
-func (e *policyEnforcementAnalyzer) newAnalyzerForPolicy(p *Policy) *policyEnforcementAnalyzer {
-	return &policyEnforcementAnalyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
+// forPolicy returns a new query for policy p on the same mesh.
+func (e *analyzer) forPolicy(p *Policy) *analyzer {
+	return &analyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
-// isActiveAllowPolicyForWorkload reports whether e.policy is an ALLOW policy
-// that the ztunnel or sidecar of the workload w enforces. The policy must not
-// have targetRefs.
-func (e *policyEnforcementAnalyzer) isActiveAllowPolicyForWorkload(w *Workload) bool {
+// isActiveAllow reports whether e.policy is an ALLOW policy that the ztunnel or
+// sidecar of the workload w enforces. The policy must not have targetRefs.
+func (e *analyzer) isActiveAllow(w *Workload) bool {
 	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)
 }

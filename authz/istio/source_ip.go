@@ -17,7 +17,7 @@ import (
 // the proxy itself. Older istiod releases test that peer nevertheless, and
 // withSourceIPConverter does the same for them.
 func (t *ruleTranslator) withSourceIPConverter(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
-	if t.target.Version.readsSourceIPFromHBONEPeer() {
+	if t.target.Version.readsPeerIP() {
 		f.buildFieldMatchers = t.buildHBONEClientIPMatchers
 	} else {
 		f.buildValueMatcher = directRemoteIPPrincipal

@@ -10,17 +10,17 @@ import (
 
 // analyzeTargetRefsPolicy analyzes a policy that has targetRefs. Waypoints and
 // other gateways enforce such policies, but ztunnels and sidecars do not.
-func (e *policyEnforcementAnalyzer) analyzeTargetRefsPolicy() {
+func (e *analyzer) analyzeTargetRefsPolicy() {
 	if e.policy.Spec.GetSelector() != nil {
-		e.addMisconfigurationWarning(pitfallSelectorAndTargetRefs, "selector")
+		e.addWarning(pitfallSelectorAndTargetRefs, "selector")
 	}
 	for i, ref := range targetRefs(e.policy.Spec) {
 		path := fmt.Sprintf("targetRefs[%d]", i)
 		switch {
 		case !isSupportedTargetRef(ref):
-			e.addMisconfigurationWarning(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
+			e.addWarning(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
 		case ref.GetNamespace() != "" && ref.GetNamespace() != e.policy.Namespace:
-			e.addMisconfigurationWarning(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
+			e.addWarning(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
 		case ref.GetKind() == "GatewayClass":
 			e.checkGatewayClassRef(ref, path)
 		case ref.GetKind() == "Gateway":
@@ -29,24 +29,24 @@ func (e *policyEnforcementAnalyzer) analyzeTargetRefsPolicy() {
 			e.checkServiceRef(ref, path)
 		}
 	}
-	if e.action() == customAction && e.isDryRun() && e.version.groupsCustomPoliciesByProvider() &&
+	if e.action() == customAction && e.isDryRun() && e.version.groupsByProvider() &&
 		len(e.analysisResult.By) > 0 {
-		e.addMisconfigurationWarning(pitfallDryRunCustomAction, "")
+		e.addWarning(pitfallDryRunCustomAction, "")
 	}
 }
 
 // checkGatewayClassRef analyzes ref, a reference to a GatewayClass. In the root
 // namespace, such a reference applies the policy to all waypoints.
-func (e *policyEnforcementAnalyzer) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *analyzer) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	switch {
-	case !e.version.requiresPolicyInGatewayNamespace():
-		e.addMisconfigurationWarning(pitfallGatewayClassUnsupported, path+".kind", e.version)
+	case !e.version.requiresGatewayNamespace():
+		e.addWarning(pitfallGatewayClassUnsupported, path+".kind", e.version)
 		return
 	case ref.GetName() != WaypointClass:
-		e.addMisconfigurationWarning(pitfallWrongGatewayClass, path+".name", ref.GetName())
+		e.addWarning(pitfallWrongGatewayClass, path+".name", ref.GetName())
 		return
 	case e.policy.Namespace != e.rootNamespace:
-		e.addMisconfigurationWarning(pitfallGatewayClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
+		e.addWarning(pitfallGatewayClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
 		return
 	}
 	found := false
@@ -61,12 +61,12 @@ func (e *policyEnforcementAnalyzer) checkGatewayClassRef(ref *typev1beta1.Policy
 	}
 }
 
-func (e *policyEnforcementAnalyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *analyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	want := Object{Group: gatewayGroup, Kind: "Gateway", Namespace: e.policy.Namespace, Name: ref.GetName()}
 	g := e.mesh.gateway(want.Namespace, want.Name)
 	if g == nil {
 		if other := e.mesh.gatewaysByName[want.Name]; other != nil {
-			e.addMisconfigurationWarning(pitfallGatewayInOtherNamespace, path+".name", want, other.toObject(), other.Namespace)
+			e.addWarning(pitfallGatewayInOtherNamespace, path+".name", want, other.toObject(), other.Namespace)
 			return
 		}
 		e.reportMissingTarget(want, path, pitfallGatewayMissing)
@@ -85,19 +85,19 @@ func (e *policyEnforcementAnalyzer) checkGatewayRef(ref *typev1beta1.PolicyTarge
 // Normally the result is a misconfiguration warning of the given kind. If the
 // Mesh describes only part of the cluster, o may still exist, so o is only
 // recorded as unknown.
-func (e *policyEnforcementAnalyzer) reportMissingTarget(o Object, path string, kind policyMisconfigurationKind) {
+func (e *analyzer) reportMissingTarget(o Object, path string, kind policyMisconfigurationKind) {
 	if e.mesh.Partial {
 		e.recordMissingObject(o)
 		return
 	}
-	e.addMisconfigurationWarning(kind, path+".name", o)
+	e.addWarning(kind, path+".name", o)
 }
 
 // analyzeWaypointWidePolicy analyzes a policy that applies to all traffic
 // through the waypoint g.
-func (e *policyEnforcementAnalyzer) analyzeWaypointWidePolicy(g *Gateway) {
+func (e *analyzer) analyzeWaypointWidePolicy(g *Gateway) {
 	if g.For == "none" {
-		e.addMisconfigurationWarning(pitfallWaypointHandlesNoTraffic, "", g.toObject())
+		e.addWarning(pitfallWaypointHandlesNoTraffic, "", g.toObject())
 		return
 	}
 	e.addEnforcingProxy(ByWaypoint, g.toObject(), g.toObject(), true)
@@ -106,24 +106,24 @@ func (e *policyEnforcementAnalyzer) analyzeWaypointWidePolicy(g *Gateway) {
 	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return len(httpOnlyFieldPaths(r)) > 0
 	}) {
-		for i, s := range e.mesh.tcpServicesByWaypoint[g] {
+		for i, s := range e.mesh.tcpServices[g] {
 			if i == maxNamesPerMessage {
 				break
 			}
-			e.warnAboutL7RulesOnTCPPorts(s)
+			e.checkTCPPorts(s)
 		}
 	}
 	for _, s := range e.servicesReachableWithoutWaypoint(g) {
-		e.addMisconfigurationWarning(pitfallWaypointBypass, "", s.Object, g.principal())
+		e.addWarning(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 	used := len(e.mesh.servicesByWaypoint[g]) > 0 ||
 		e.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload")
 	if !used && !e.mesh.Partial {
-		e.addMisconfigurationWarning(pitfallWaypointUnused, "", g.toObject(), g.Name)
+		e.addWarning(pitfallWaypointUnused, "", g.toObject(), g.Name)
 	}
 }
 
-func (e *policyEnforcementAnalyzer) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
+func (e *analyzer) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	want := Object{
 		Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace,
 		Name: ref.GetName(),
@@ -135,7 +135,7 @@ func (e *policyEnforcementAnalyzer) checkServiceRef(ref *typev1beta1.PolicyTarge
 		}
 	}
 	if elsewhere := e.mesh.servicesByName[want.Kind+"/"+want.Name]; elsewhere != nil {
-		e.addMisconfigurationWarning(pitfallServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
+		e.addWarning(pitfallServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
 		return
 	}
 	e.reportMissingTarget(want, path, pitfallServiceMissing)
@@ -144,16 +144,16 @@ func (e *policyEnforcementAnalyzer) checkServiceRef(ref *typev1beta1.PolicyTarge
 // checkServiceWaypoint analyzes a policy that targets the service s. It records
 // the service's waypoint as an enforcer, or the reason why no waypoint enforces
 // the policy.
-func (e *policyEnforcementAnalyzer) checkServiceWaypoint(s *Service, path string) {
+func (e *analyzer) checkServiceWaypoint(s *Service, path string) {
 	if s.WaypointUnknown {
 		e.recordMissingObject(namespaceObjectRef(s.Namespace))
 		return
 	}
 	if s.Waypoint == nil {
 		if slices.ContainsFunc(e.mesh.workloadsOfService(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
-			e.addMisconfigurationWarning(pitfallSidecarsWithoutWaypoint, path, s.Object)
+			e.addWarning(pitfallSidecarsWithoutWaypoint, path, s.Object)
 		} else {
-			e.addMisconfigurationWarning(pitfallNoWaypoint, path, s.Object)
+			e.addWarning(pitfallNoWaypoint, path, s.Object)
 		}
 		return
 	}
@@ -165,66 +165,65 @@ func (e *policyEnforcementAnalyzer) checkServiceWaypoint(s *Service, path string
 		})
 		return
 	case g == nil:
-		e.addMisconfigurationWarning(pitfallWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
+		e.addWarning(pitfallWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
 		return
 	case !g.IsWaypoint():
-		e.addMisconfigurationWarning(pitfallNotAWaypoint, path, s.Object, g.toObject(), g.Class)
+		e.addWarning(pitfallNotAWaypoint, path, s.Object, g.toObject(), g.Class)
 		return
 	case !g.Takes("service"):
-		e.addMisconfigurationWarning(pitfallWaypointNotForServices, path, s.Object, g.toObject(), g.For)
+		e.addWarning(pitfallWaypointNotForServices, path, s.Object, g.toObject(), g.For)
 		return
 	}
 	http, _ := s.portsByProtocol()
 	e.addEnforcingProxy(ByWaypoint, g.toObject(), s.Object, len(http) > 0)
-	e.warnAboutL7RulesOnTCPPorts(s)
+	e.checkTCPPorts(s)
 	if s.Headless {
-		e.addMisconfigurationWarning(pitfallHeadlessService, path, s.Object)
+		e.addWarning(pitfallHeadlessService, path, s.Object)
 	}
-	e.warnIfClientsCanBypassWaypoint(s, g)
+	e.checkBypass(s, g)
 }
 
-// warnAboutL7RulesOnTCPPorts reports the rules that use HTTP attributes and
-// apply to non-HTTP ports of s, where a waypoint cannot evaluate those
-// attributes.
-func (e *policyEnforcementAnalyzer) warnAboutL7RulesOnTCPPorts(s *Service) {
+// checkTCPPorts reports the rules that use HTTP attributes and apply to
+// non-HTTP ports of s, where a waypoint cannot evaluate those attributes.
+func (e *analyzer) checkTCPPorts(s *Service) {
 	_, tcp := s.portsByProtocol()
 	if len(tcp) == 0 {
 		return
 	}
 	for i, r := range e.policy.Spec.GetRules() {
 		fields := httpOnlyFieldPaths(r)
-		if len(fields) == 0 || !ruleMayMatchAnyOfPorts(r, tcp) {
+		if len(fields) == 0 || !mayMatchPorts(r, tcp) {
 			continue
 		}
 		id := pitfallL7DenyOnTCP
 		if e.isAllowPolicy() {
 			id = pitfallL7AllowOnTCP
 		}
-		e.addMisconfigurationWarning(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
+		e.addWarning(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
 	}
 }
 
-// warnIfClientsCanBypassWaypoint reports a pitfall if clients can reach the
-// workloads of s without passing through its waypoint g.
-func (e *policyEnforcementAnalyzer) warnIfClientsCanBypassWaypoint(s *Service, g *Gateway) {
+// checkBypass reports a pitfall if clients can reach the workloads of s without
+// passing through its waypoint g.
+func (e *analyzer) checkBypass(s *Service, g *Gateway) {
 	if e.allowsWaypointBypass(s) {
-		e.addMisconfigurationWarning(pitfallWaypointBypass, "", s.Object, g.principal())
+		e.addWarning(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 }
 
 // allowsWaypointBypass reports whether s has workloads in the mesh that any
 // client may connect to directly. It returns false if the mesh's policies are
 // not known.
-func (e *policyEnforcementAnalyzer) allowsWaypointBypass(s *Service) bool {
+func (e *analyzer) allowsWaypointBypass(s *Service) bool {
 	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOfService(s), func(w *Workload) bool {
-		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.isWorkloadGuardedByAllowPolicy(w)
+		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.hasAllowPolicy(w)
 	})
 }
 
 // servicesReachableWithoutWaypoint returns services for which clients can
 // bypass the waypoint g, because any client may connect directly to their pods.
 // It returns at most maxNamesPerMessage services and caches the result.
-func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway) []*Service {
+func (e *analyzer) servicesReachableWithoutWaypoint(g *Gateway) []*Service {
 	some, known := e.mesh.servicesReachableWithoutWaypoint[g]
 	if known {
 		return some
@@ -240,9 +239,9 @@ func (e *policyEnforcementAnalyzer) servicesReachableWithoutWaypoint(g *Gateway)
 	return some
 }
 
-// isWorkloadGuardedByAllowPolicy reports whether ALLOW policies restrict which
-// clients may connect to the workload w. The result is cached.
-func (e *policyEnforcementAnalyzer) isWorkloadGuardedByAllowPolicy(w *Workload) bool {
+// hasAllowPolicy reports whether ALLOW policies restrict which clients may
+// connect to the workload w. The result is cached.
+func (e *analyzer) hasAllowPolicy(w *Workload) bool {
 	closed, known := e.mesh.workloadIsRestrictedCache[w]
 	if known {
 		return closed
@@ -251,8 +250,8 @@ func (e *policyEnforcementAnalyzer) isWorkloadGuardedByAllowPolicy(w *Workload) 
 	guarded, open := false, false
 	for _, list := range append(plain, selecting) {
 		for _, other := range list {
-			p := e.newAnalyzerForPolicy(other)
-			if open || !p.isActiveAllowPolicyForWorkload(w) {
+			p := e.forPolicy(other)
+			if open || !p.isActiveAllow(w) {
 				continue
 			}
 			guarded = true

@@ -9,11 +9,11 @@ import (
 // mesh's own trust domain regardless of its actual name.
 const defaultTrustDomain = "cluster.local"
 
-// expandPrincipalAliases replaces each principal in one of the mesh's trust
-// domains with one principal for each of those domains. A principal is left
-// unchanged if its trust domain is "*" or belongs to another mesh, or if it
-// does not have the form trustdomain/ns/namespace/sa/account.
-func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
+// expandAliases replaces each principal in one of the mesh's trust domains with
+// one principal for each of those domains. A principal is left unchanged if its
+// trust domain is "*" or belongs to another mesh, or if it does not have the
+// form trustdomain/ns/namespace/sa/account.
+func (t *ruleTranslator) expandAliases(principals []string) []string {
 	var out []string
 	for _, p := range principals {
 		td, rest, _ := strings.Cut(p, "/")

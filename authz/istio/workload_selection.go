@@ -45,7 +45,7 @@ func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode 
 // explainWhyPolicySkipsWorkload returns the reason why p, a policy in
 // namespace, does not apply to the proxy of t.Workload. It returns "" if the
 // policy applies.
-func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p policyWithSelectorOrTargetRefs) string {
+func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p attachedPolicy) string {
 	switch {
 	case len(targetRefs(p)) > 0:
 		return "has targetRefs, so only waypoints and gateways enforce it"
@@ -57,9 +57,9 @@ func (t *Target) explainWhyPolicySkipsWorkload(namespace string, p policyWithSel
 	return ""
 }
 
-// explainWhyNotSentToZtunnel returns the reason why istiod does not send p to
-// ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
-func (t *Target) explainWhyNotSentToZtunnel(p *Policy) string {
+// ztunnelSkipReason returns the reason why istiod does not send p to ztunnel.
+// It returns "" if istiod sends it, or if the target is not a ztunnel.
+func (t *Target) ztunnelSkipReason(p *Policy) string {
 	if !t.isZtunnel() {
 		return ""
 	}
@@ -67,7 +67,7 @@ func (t *Target) explainWhyNotSentToZtunnel(p *Policy) string {
 		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
 	// An invalid value means false.
-	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.omitsDryRunPoliciesFromZtunnel() {
+	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.omitsZtunnelDryRun() {
 		return "is a dry run, which istiod does not send to ztunnel"
 	}
 	return ""
@@ -78,7 +78,7 @@ func (t *Target) explainWhyNotSentToZtunnel(p *Policy) string {
 // r, reason names them.
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := analyzeRuleForZtunnel(r, allow)
-	if lost := slices.Concat(e.unsupportedL7Fields, e.silentlyDroppedFields); len(lost) > 0 {
+	if lost := slices.Concat(e.l7Fields, e.droppedFields); len(lost) > 0 {
 		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") +
 			", so the rule is enforced without that condition"
 		if e.ruleNeverMatches {

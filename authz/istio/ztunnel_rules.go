@@ -19,12 +19,11 @@ import (
 // A ztunnelRuleConversionResult describes how a rule changes when istiod
 // converts it for ztunnel.
 type ztunnelRuleConversionResult struct {
-	// unsupportedL7Fields lists the fields that require HTTP. istiod drops an
-	// ALLOW rule that has any.
-	unsupportedL7Fields []string
-	// silentlyDroppedFields lists the fields that istiod drops without a
-	// warning.
-	silentlyDroppedFields []string
+	// l7Fields lists the fields that require HTTP. istiod drops an ALLOW rule
+	// that has any.
+	l7Fields []string
+	// droppedFields lists the fields that istiod drops without a warning.
+	droppedFields []string
 	// ruleNeverMatches reports whether the remainder of the rule matches no
 	// connection.
 	ruleNeverMatches bool
@@ -35,7 +34,7 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConve
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
-		e.unsupportedL7Fields = append(e.unsupportedL7Fields,
+		e.l7Fields = append(e.l7Fields,
 			nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationFields(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
@@ -44,13 +43,12 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConve
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
-		e.unsupportedL7Fields = append(e.unsupportedL7Fields, nonEmptyFields(path,
-			append(jwtSourceFields(s), policyFieldNameAndValues{"remoteIpBlocks", s.GetRemoteIpBlocks()},
-				policyFieldNameAndValues{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.silentlyDroppedFields = append(e.silentlyDroppedFields,
-			nonEmptyFields(path, []policyFieldNameAndValues{
-				{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
-			})...)
+		e.l7Fields = append(e.l7Fields, nonEmptyFields(path,
+			append(jwtSourceFields(s), fieldValues{"remoteIpBlocks", s.GetRemoteIpBlocks()},
+				fieldValues{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []fieldValues{
+			{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()},
+		})...)
 		if len(nonEmptyFields("", sourceFieldsZtunnelSupports(s))) > 0 {
 			froms++
 		}
@@ -60,17 +58,16 @@ func analyzeRuleForZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelRuleConve
 		switch w.GetKey() {
 		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
 		default:
-			e.unsupportedL7Fields = append(e.unsupportedL7Fields, fmt.Sprintf("when[%d]", i))
+			e.l7Fields = append(e.l7Fields, fmt.Sprintf("when[%d]", i))
 			e.ruleNeverMatches = true
 		}
 	}
-	e.ruleNeverMatches = e.ruleNeverMatches || allow && len(e.unsupportedL7Fields) > 0
+	e.ruleNeverMatches = e.ruleNeverMatches || allow && len(e.l7Fields) > 0
 	return e
 }
 
-// A policyFieldNameAndValues is the name and the values of a list field of a
-// policy.
-type policyFieldNameAndValues struct {
+// A fieldValues is the name and the values of a list field of a policy.
+type fieldValues struct {
 	name   string
 	values []string
 }
@@ -78,7 +75,7 @@ type policyFieldNameAndValues struct {
 // nonEmptyFields returns the names of the given policy fields that have at
 // least one value. Each name is prefixed with path, the location of the fields
 // in the policy.
-func nonEmptyFields(path string, lists []policyFieldNameAndValues) (out []string) {
+func nonEmptyFields(path string, lists []fieldValues) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
 			out = append(out, path+l.name)
@@ -88,8 +85,8 @@ func nonEmptyFields(path string, lists []policyFieldNameAndValues) (out []string
 }
 
 // httpOperationFields returns the fields of o that require HTTP.
-func httpOperationFields(o *securityv1beta1.Operation) []policyFieldNameAndValues {
-	return []policyFieldNameAndValues{
+func httpOperationFields(o *securityv1beta1.Operation) []fieldValues {
+	return []fieldValues{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
 		{"notMethods", o.GetNotMethods()},
 		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
@@ -98,16 +95,16 @@ func httpOperationFields(o *securityv1beta1.Operation) []policyFieldNameAndValue
 
 // jwtSourceFields returns the fields of s that match a JWT and therefore
 // require HTTP.
-func jwtSourceFields(s *securityv1beta1.Source) []policyFieldNameAndValues {
-	return []policyFieldNameAndValues{
+func jwtSourceFields(s *securityv1beta1.Source) []fieldValues {
+	return []fieldValues{
 		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
 	}
 }
 
 // sourceFieldsZtunnelSupports returns the fields of s that ztunnel evaluates,
 // which are those that identify the client of a connection.
-func sourceFieldsZtunnelSupports(s *securityv1beta1.Source) []policyFieldNameAndValues {
-	return []policyFieldNameAndValues{
+func sourceFieldsZtunnelSupports(s *securityv1beta1.Source) []fieldValues {
+	return []fieldValues{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
 		{"notNamespaces", s.GetNotNamespaces()},
 		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()},
@@ -154,7 +151,7 @@ func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i),
-			[]policyFieldNameAndValues{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+			[]fieldValues{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
 	}
 	for i, w := range r.GetWhen() {
 		if w.GetKey() == "source.ip" {
@@ -164,9 +161,8 @@ func sourceIPFieldPaths(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// ruleMayMatchAnyOfPorts reports whether r may match traffic to at least one of
-// ports.
-func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
+// mayMatchPorts reports whether r may match traffic to at least one of ports.
+func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	if len(r.GetTo()) == 0 {
 		return true
 	}
@@ -179,15 +175,14 @@ func ruleMayMatchAnyOfPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	})
 }
 
-// ruleMayMatchTrafficFromGateway reports whether the policy rule r might match
-// a connection from the gateway g, when a ztunnel evaluates the rule. namespace
-// and allow describe the rule's policy: its namespace, and whether its action
-// is ALLOW.
+// mayMatchGateway reports whether the policy rule r might match a connection
+// from the gateway g, when a ztunnel evaluates the rule. namespace and allow
+// describe the rule's policy: its namespace, and whether its action is ALLOW.
 //
 // The gateway's IP addresses are unknown. A test on the client's IP address is
 // assumed to succeed in an ALLOW rule and to fail in a DENY rule.
-func ruleMayMatchTrafficFromGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
-	ns, sa := g.namespaceAndServiceAccount()
+func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
+	ns, sa := g.account()
 	client := ztunnelClientInfo{ns, sa, namespace, allow}
 	for _, w := range r.GetWhen() {
 		s := &securityv1beta1.Source{}
@@ -270,7 +265,7 @@ func matchesWildcard(pattern, s string) bool {
 // reportRuleValuePitfalls reports pitfalls in the values of the policy's rules:
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
-func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
+func (e *analyzer) reportRuleValuePitfalls() {
 	atWaypoint := slices.ContainsFunc(e.analysisResult.By, func(b EnforcedBy) bool {
 		return b.Enforcer == ByWaypoint
 	})
@@ -278,12 +273,12 @@ func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
 		path := fmt.Sprintf("rules[%d].", i)
 		for j, from := range r.GetFrom() {
 			s := from.GetSource()
-			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
-			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
+			e.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
+			e.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
 		}
 		for j, w := range r.GetWhen() {
 			if w.GetKey() == "source.principal" {
-				e.checkPrincipalFormat(fmt.Sprintf("%swhen[%d]", path, j),
+				e.checkPrincipal(fmt.Sprintf("%swhen[%d]", path, j),
 					slices.Concat(w.GetValues(), w.GetNotValues()))
 			}
 		}
@@ -292,19 +287,19 @@ func (e *policyEnforcementAnalyzer) reportRuleValuePitfalls() {
 			if e.isAllowPolicy() {
 				id = pitfallIPAllowAtWaypoint
 			}
-			e.addMisconfigurationWarning(id, path+fields[0], joinNames(fields))
+			e.addWarning(id, path+fields[0], joinNames(fields))
 		}
 	}
 }
 
-// checkPrincipalFormat reports the principals that can never match because they
-// have the spiffe:// prefix or are IP addresses.
-func (e *policyEnforcementAnalyzer) checkPrincipalFormat(field string, principals []string) {
+// checkPrincipal reports the principals that can never match because they have
+// the spiffe:// prefix or are IP addresses.
+func (e *analyzer) checkPrincipal(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
-			e.addMisconfigurationWarning(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
+			e.addWarning(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
 		} else if _, err := netip.ParseAddr(p); err == nil {
-			e.addMisconfigurationWarning(pitfallAddressAsPrincipal, field, p)
+			e.addWarning(pitfallAddressAsPrincipal, field, p)
 		}
 	}
 }

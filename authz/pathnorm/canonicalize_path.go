@@ -77,11 +77,11 @@ func canonicalize(path string) (string, bool) {
 			out = append(out, '/')
 			i++
 
-		case len(out) > 0 && out[len(out)-1] == '/' && lenOfPlainOrEscapedDotPrefix(path[i:]) > 0:
+		case len(out) > 0 && out[len(out)-1] == '/' && dotPrefixLen(path[i:]) > 0:
 			// The segment starts with a dot, which may be escaped.
 			rest := path[i:]
-			one := lenOfPlainOrEscapedDotPrefix(rest)
-			two := lenOfPlainOrEscapedDotPrefix(rest[one:])
+			one := dotPrefixLen(rest)
+			two := dotPrefixLen(rest[one:])
 			switch {
 			case atSegmentEnd(rest[one:]): // ".": drop the segment and its slash
 				i += one
@@ -159,9 +159,9 @@ func escapeStrayPercent(out []byte, percentIndex int, rest string) []byte {
 	return slices.Insert(out, percentIndex+1, '2', '5')
 }
 
-// lenOfPlainOrEscapedDotPrefix returns the length of a leading "." or "%2e" in
+// dotPrefixLen returns the length of a leading "." or "%2e" in
 // s, or 0 if there is none.
-func lenOfPlainOrEscapedDotPrefix(s string) int {
+func dotPrefixLen(s string) int {
 	switch {
 	case s != "" && s[0] == '.':
 		return 1

@@ -40,7 +40,7 @@ func (o *Options) compile(sources []manifest.SourceFile) (authz.Chain, error) {
 	for _, t := range []istio.Target{target.Target, pods} {
 		rules, err := istio.Compile(set.IstioPolicies(), t)
 		if err != nil {
-			return nil, toOpaqueError(set.AddSourceLocationsToErrors(err))
+			return nil, toOpaqueError(set.LocateErrors(err))
 		}
 		for _, n := range rules.Notes {
 			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name),

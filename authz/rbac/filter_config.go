@@ -63,10 +63,10 @@ type Filter struct {
 	// causes an error instead of a note.
 	Notes []string
 
-	// alwaysSetsAccessLogHint and setsAccessLogHintOnMatch specify whether
-	// every decision of Enforced, or only one that matched a policy, sets the
-	// access log hint. See LogHint.
-	alwaysSetsAccessLogHint, setsAccessLogHintOnMatch bool
+	// alwaysSetsAccessLogHint and logHintOnMatch specify whether every decision
+	// of Enforced, or only one that matched a policy, sets the access log hint.
+	// See LogHint.
+	alwaysSetsAccessLogHint, logHintOnMatch bool
 }
 
 // LogHint returns the value that Envoy's RBAC filter writes to its
@@ -79,7 +79,7 @@ type Filter struct {
 // action writes a hint whenever the request matches any action in the tree.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
 	return d.Action == authz.Log && d.Policy != "",
-		f.alwaysSetsAccessLogHint || f.setsAccessLogHintOnMatch && d.Policy != ""
+		f.alwaysSetsAccessLogHint || f.logHintOnMatch && d.Policy != ""
 }
 
 // Keys holds the two dynamic metadata keys under which an RBAC filter writes a
@@ -200,11 +200,11 @@ func extractNetworkRBACPolicies(c *networkv3.RBAC) filterPolicyConfig {
 // compilePolicySets compiles s and stores the enforced and shadow policy sets,
 // with their related settings, in f.
 func (f *Filter) compilePolicySets(s filterPolicyConfig, l rbacFilterKind) error {
-	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
+	enforced, err := f.translate("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
 	}
-	shadow, err := f.translateRulesOrMatcherTree("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translate("shadow_", s.shadowRules, s.shadowMatcher, l)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (f *Filter) compilePolicySets(s filterPolicyConfig, l rbacFilterKind) error
 			return err
 		}
 		f.EnforcedAudit, f.EnforcedPolicies = enforced.auditOptions, enforced.policyNames()
-		f.alwaysSetsAccessLogHint, f.setsAccessLogHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
+		f.alwaysSetsAccessLogHint, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
 			enforced.hasLogAction
 	}
 	if shadow != nil {
@@ -225,10 +225,10 @@ func (f *Filter) compilePolicySets(s filterPolicyConfig, l rbacFilterKind) error
 	return nil
 }
 
-// translateRulesOrMatcherTree translates either rules or tree, and returns nil
-// if both are nil. As in Envoy, a matcher tree takes precedence over rules. The
-// prefix is prepended to the field names in errors and notes.
-func (f *Filter) translateRulesOrMatcherTree(
+// translate translates either rules or tree, and returns nil if both are nil.
+// As in Envoy, a matcher tree takes precedence over rules. The prefix is
+// prepended to the field names in errors and notes.
+func (f *Filter) translate(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l rbacFilterKind,
 ) (*translatedRules, error) {
 	if tree != nil {

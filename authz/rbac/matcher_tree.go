@@ -17,10 +17,10 @@ import (
 // depth that Envoy's protobuf parser accepts.
 const maxMatcherDepth = 100
 
-// A matcherTreeFlattener converts an Envoy RBAC matcher tree to an ordered list
-// of rules. Each action in the tree becomes one rule, which requires all
-// conditions between the root and that action. The first matching rule decides,
-// and a request that matches no rule is denied.
+// A flattener converts an Envoy RBAC matcher tree to an ordered list of rules.
+// Each action in the tree becomes one rule, which requires all conditions
+// between the root and that action. The first matching rule decides, and a
+// request that matches no rule is denied.
 //
 // The rules are listed in the depth-first order in which Envoy 1.40 searches
 // the tree. If a branch yields no action, Envoy tries the following, in order:
@@ -34,13 +34,13 @@ const maxMatcherDepth = 100
 // value. A rule that denies needs to match only one. A request is therefore
 // allowed only if every reading of it would be allowed: under any one reading,
 // the allowing rule still matches and no earlier denying rule does.
-type matcherTreeFlattener struct {
+type flattener struct {
 	filterKind     rbacFilterKind
 	flattenedRules *translatedRules
 }
 
 func translateMatcherTree(m *matcherv3.Matcher, l rbacFilterKind) (*translatedRules, error) {
-	t := &matcherTreeFlattener{filterKind: l, flattenedRules: &translatedRules{isMatcherTree: true}}
+	t := &flattener{filterKind: l, flattenedRules: &translatedRules{isMatcherTree: true}}
 	if err := t.addMatcher(m, nil, 0); err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func translateMatcherTree(m *matcherv3.Matcher, l rbacFilterKind) (*translatedRu
 // addMatcher flattens the xDS matcher m into ordered rules, one for each action
 // in it, and appends them to t.flattenedRules. path lists the conditions that a
 // request must meet to reach m from the root of the tree.
-func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
+func (t *flattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxMatcherDepth {
 		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
 	}
@@ -70,20 +70,19 @@ func (t *matcherTreeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Cla
 	if m.GetOnNoMatch() == nil {
 		return nil
 	}
-	return wrapFieldError("on_no_match", t.appendRulesForBranch(m.GetOnNoMatch(), path, depth))
+	return wrapFieldError("on_no_match", t.appendBranch(m.GetOnNoMatch(), path, depth))
 }
 
 // addMatcherList appends the rules for a list of matchers that are evaluated in
 // order.
-func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
+func (t *flattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
 	for i, fm := range m.GetMatchers() {
 		p, err := t.translatePredicate(fm.GetPredicate())
 		if err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
-		t.addDenyRuleForMissingInput(path, p.clauseForMissingInput)
-		if err := t.appendRulesForBranch(fm.GetOnMatch(), copyAndAppendClauses(path, p.matchClause),
-			depth); err != nil {
+		t.denyMissing(path, p.missing)
+		if err := t.appendBranch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}
@@ -94,25 +93,25 @@ func (t *matcherTreeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, 
 // matcher. Such a matcher reads one request attribute, such as a header, and
 // looks up the value in a map to select a branch. path lists the conditions for
 // reaching m from the root.
-func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
+func (t *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
 		return wrapFieldError("input", err)
 	}
 	// Envoy accepts a non-string input here, but then never finds an entry in
 	// the map.
-	if in.buildPatternMatchClause == nil {
+	if in.patternClause == nil {
 		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
-	t.addDenyRuleForMissingInput(path, in.clauseForMissingInput)
+	t.denyMissing(path, in.missing)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
 		// At most one entry matches, so the order is irrelevant. If a header
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.appendRulesForBranch(kind.ExactMatchMap.GetMap()[key],
-				copyAndAppendClauses(path, in.buildExactMatchClause(key)),
+			if err := t.appendBranch(kind.ExactMatchMap.GetMap()[key],
+				concatClauses(path, in.exactClause(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
@@ -122,8 +121,8 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 		// Use reverse order, so that longer prefixes precede the shorter
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := t.appendRulesForBranch(kind.PrefixMatchMap.GetMap()[key],
-				copyAndAppendClauses(path, in.buildPatternMatchClause(authz.Prefix(key))), depth); err != nil {
+			if err := t.appendBranch(kind.PrefixMatchMap.GetMap()[key],
+				concatClauses(path, in.patternClause(authz.Prefix(key))), depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}
@@ -134,12 +133,10 @@ func (t *matcherTreeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, 
 	return errors.New("tree_type: missing or unsupported type")
 }
 
-// appendRulesForBranch converts m, one branch of a matcher tree, to ordered
-// rules and appends them to t.flattenedRules. The branch is a nested matcher or
-// an action. path lists the conditions for reaching it.
-func (t *matcherTreeFlattener) appendRulesForBranch(
-	m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int,
-) error {
+// appendBranch converts m, one branch of a matcher tree, to ordered rules and
+// appends them to t.flattenedRules. The branch is a nested matcher or an
+// action. path lists the conditions for reaching it.
+func (t *flattener) appendBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
 	}
@@ -155,7 +152,7 @@ func (t *matcherTreeFlattener) appendRulesForBranch(
 // appendRuleForAction appends a rule for one leaf of a matcher tree. The rule
 // applies the RBAC action in ext to the requests that meet all conditions in
 // path.
-func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
+func (t *flattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {
 		return unknownExtensionError(ext.GetTypedConfig())
@@ -172,30 +169,29 @@ func (t *matcherTreeFlattener) appendRuleForAction(ext *corev3.TypedExtensionCon
 	return nil
 }
 
-// addDenyRuleForMissingInput appends a rule that denies requests without the
-// attribute that a matcher tests, such as a client certificate. The rule
-// imitates Envoy, which stops evaluating the matcher tree for such requests. It
-// has no name.
+// denyMissing appends a rule that denies requests without the attribute that a
+// matcher tests, such as a client certificate. The rule imitates Envoy, which
+// stops evaluating the matcher tree for such requests. It has no name.
 //
 // The clause unavailable matches the requests that lack the attribute; if it is
 // nil, no rule is added. path lists the conditions for reaching the matcher
 // from the root of the tree.
-func (t *matcherTreeFlattener) addDenyRuleForMissingInput(path []authz.Clause, unavailable authz.Clause) {
+func (t *flattener) denyMissing(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
-		t.addRule(authz.Deny, "", copyAndAppendClauses(path, unavailable))
+		t.addRule(authz.Deny, "", concatClauses(path, unavailable))
 	}
 }
 
-func (t *matcherTreeFlattener) addRule(action authz.Action, name string, path []authz.Clause) {
+func (t *flattener) addRule(action authz.Action, name string, path []authz.Clause) {
 	t.flattenedRules.matcherTreeRules = append(t.flattenedRules.matcherTreeRules,
 		authz.Rule{Action: action, Policy: authz.Policy{
 			Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
 		}})
 }
 
-// copyAndAppendClauses returns a new slice with the conditions in path followed
-// by the additional conditions more. It copies path, because each branch of a
-// matcher tree extends it differently.
-func copyAndAppendClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
+// concatClauses returns a new slice with the conditions in path followed by the
+// additional conditions more. It copies path, because each branch of a matcher
+// tree extends it differently.
+func concatClauses(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

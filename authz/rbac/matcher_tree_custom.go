@@ -15,9 +15,7 @@ import (
 
 // addCustomMatcher appends the rules for a custom matcher. Envoy provides two
 // for HTTP: one for IP address ranges and one for domains.
-func (t *matcherTreeFlattener) addCustomMatcher(
-	config *anypb.Any, in *matcherTreeDataInput, path []authz.Clause, depth int,
-) error {
+func (t *flattener) addCustomMatcher(config *anypb.Any, in *dataInput, path []authz.Clause, depth int) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
 	switch {
@@ -48,9 +46,7 @@ type ipMatcherRange struct {
 // range, and appends them. Longer prefixes take precedence, and prefixes of
 // equal length keep their order. A range that is marked as exclusive matches
 // only if no earlier range contains the address.
-func (t *matcherTreeFlattener) addIPMatcher(
-	m *matcherv3.IPMatcher, in *matcherTreeDataInput, path []authz.Clause, depth int,
-) error {
+func (t *flattener) addIPMatcher(m *matcherv3.IPMatcher, in *dataInput, path []authz.Clause, depth int) error {
 	var all []ipMatcherRange
 	for i, rm := range m.GetRangeMatchers() {
 		for j, r := range rm.GetRanges() {
@@ -65,13 +61,13 @@ func (t *matcherTreeFlattener) addIPMatcher(
 		return int(b.configuredPrefixLen) - int(a.configuredPrefixLen)
 	})
 	for k, r := range all {
-		guard := copyAndAppendClauses(path, in.buildCIDRMatchClause(r.prefix))
+		guard := concatClauses(path, in.cidrClause(r.prefix))
 		if m.GetRangeMatchers()[r.rangeMatcherIndex].GetExclusive() {
 			if before := findOverlappingCIDRs(all[:k], r.prefix); before != nil {
-				guard = append(guard, &authz.Not{Clause: in.buildCIDRMatchClause(before...)})
+				guard = append(guard, &authz.Not{Clause: in.cidrClause(before...)})
 			}
 		}
-		if err := t.appendRulesForBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
+		if err := t.appendBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
 			depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
@@ -93,8 +89,8 @@ func findOverlappingCIDRs(all []ipMatcherRange, target netip.Prefix) []netip.Pre
 // take precedence, followed by *.suffix wildcards from longest to shortest, and
 // then "*", which matches any non-empty name. As in Envoy 1.40, the comparison
 // is case-sensitive.
-func (t *matcherTreeFlattener) addServerNameMatcher(
-	m *matcherv3.ServerNameMatcher, in *matcherTreeDataInput, path []authz.Clause, depth int,
+func (t *flattener) addServerNameMatcher(
+	m *matcherv3.ServerNameMatcher, in *dataInput, path []authz.Clause, depth int,
 ) error {
 	branch := map[string]int{}
 	var names []string
@@ -121,14 +117,14 @@ func (t *matcherTreeFlattener) addServerNameMatcher(
 		return len(b) - len(a)
 	})
 	for _, name := range names {
-		guard := copyAndAppendClauses(path, in.buildExactMatchClause(name))
+		guard := concatClauses(path, in.exactClause(name))
 		if suffix, ok := strings.CutPrefix(name, "*"); ok {
-			guard = copyAndAppendClauses(path, in.buildPatternMatchClause(authz.Suffix(suffix)))
+			guard = concatClauses(path, in.patternClause(authz.Suffix(suffix)))
 			if suffix == "" {
-				guard = append(guard, &authz.Not{Clause: in.buildExactMatchClause("")})
+				guard = append(guard, &authz.Not{Clause: in.exactClause("")})
 			}
 		}
-		if err := t.appendRulesForBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
+		if err := t.appendBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
 		}
 	}

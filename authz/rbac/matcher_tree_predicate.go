@@ -14,12 +14,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A matcherTreePredicate is a translated condition of a matcher tree. In Envoy,
-// a condition has three possible results: it matches, it does not match, or its
+// A treePredicate is a translated condition of a matcher tree. In Envoy, a
+// condition has three possible results: it matches, it does not match, or its
 // data is unavailable, which ends the whole search.
-type matcherTreePredicate struct {
-	matchClause           authz.Clause
-	clauseForMissingInput authz.Clause // nil if the data is always available
+type treePredicate struct {
+	matchClause authz.Clause
+	missing     authz.Clause // nil if the data is always available
 }
 
 // translatePredicate converts the predicate m of an xDS matcher list to policy
@@ -29,9 +29,7 @@ type matcherTreePredicate struct {
 // It is unavailable if the request lacks the tested data, such as a client
 // certificate. An and_matcher returns the first result of its operands that is
 // not true. An or_matcher can be unavailable only if no operand is true.
-func (t *matcherTreeFlattener) translatePredicate(
-	m *matcherv3.Matcher_MatcherList_Predicate,
-) (matcherTreePredicate, error) {
+func (t *flattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
 	switch kind := m.GetMatchType().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_:
 		p, err := t.translateSinglePredicate(kind.SinglePredicate)
@@ -46,13 +44,13 @@ func (t *matcherTreeFlattener) translatePredicate(
 		p, err := t.translatePredicate(kind.NotMatcher)
 		return notPredicate(p), wrapFieldError("not_matcher", err)
 	}
-	return matcherTreePredicate{}, errors.New("match_type: missing or unsupported type")
+	return treePredicate{}, errors.New("match_type: missing or unsupported type")
 }
 
-func (t *matcherTreeFlattener) translatePredicates(
+func (t *flattener) translatePredicates(
 	m *matcherv3.Matcher_MatcherList_Predicate_PredicateList,
-) ([]matcherTreePredicate, error) {
-	var parts []matcherTreePredicate
+) ([]treePredicate, error) {
+	var parts []treePredicate
 	for i, one := range m.GetPredicate() {
 		p, err := t.translatePredicate(one)
 		if err != nil {
@@ -63,96 +61,96 @@ func (t *matcherTreeFlattener) translatePredicates(
 	return parts, nil
 }
 
-func andPredicate(parts []matcherTreePredicate) matcherTreePredicate {
+func andPredicate(parts []treePredicate) treePredicate {
 	var matches authz.And
 	var unavailable authz.Or
 	for _, p := range parts {
-		if p.clauseForMissingInput != nil {
-			unavailable = append(unavailable, authz.And(copyAndAppendClauses(matches, p.clauseForMissingInput)))
+		if p.missing != nil {
+			unavailable = append(unavailable, authz.And(concatClauses(matches, p.missing)))
 		}
 		matches = append(matches, p.matchClause)
 	}
 	return newTreePredicate(matches, unavailable)
 }
 
-func orPredicate(parts []matcherTreePredicate) matcherTreePredicate {
+func orPredicate(parts []treePredicate) treePredicate {
 	var matches, unavailable authz.Or
 	for _, p := range parts {
 		matches = append(matches, p.matchClause)
-		if p.clauseForMissingInput != nil {
-			unavailable = append(unavailable, p.clauseForMissingInput)
+		if p.missing != nil {
+			unavailable = append(unavailable, p.missing)
 		}
 	}
 	if unavailable == nil {
-		return matcherTreePredicate{matchClause: matches}
+		return treePredicate{matchClause: matches}
 	}
-	return matcherTreePredicate{matches, authz.And{&authz.Not{Clause: matches}, unavailable}}
+	return treePredicate{matches, authz.And{&authz.Not{Clause: matches}, unavailable}}
 }
 
-func notPredicate(p matcherTreePredicate) matcherTreePredicate {
+func notPredicate(p treePredicate) treePredicate {
 	matches := authz.Clause(&authz.Not{Clause: p.matchClause})
-	if p.clauseForMissingInput != nil {
-		matches = authz.And{matches, &authz.Not{Clause: p.clauseForMissingInput}}
+	if p.missing != nil {
+		matches = authz.And{matches, &authz.Not{Clause: p.missing}}
 	}
-	return matcherTreePredicate{matches, p.clauseForMissingInput}
+	return treePredicate{matches, p.missing}
 }
 
-func newTreePredicate(matches authz.Clause, unavailable authz.Or) matcherTreePredicate {
+func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate {
 	if len(unavailable) == 0 {
-		return matcherTreePredicate{matchClause: matches}
+		return treePredicate{matchClause: matches}
 	}
-	return matcherTreePredicate{matches, unavailable}
+	return treePredicate{matches, unavailable}
 }
 
 // translateSinglePredicate translates a predicate that tests one input.
-func (t *matcherTreeFlattener) translateSinglePredicate(
+func (t *flattener) translateSinglePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate,
-) (matcherTreePredicate, error) {
+) (treePredicate, error) {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
-		return matcherTreePredicate{}, wrapFieldError("input", err)
+		return treePredicate{}, wrapFieldError("input", err)
 	}
-	p := matcherTreePredicate{clauseForMissingInput: in.clauseForMissingInput}
+	p := treePredicate{missing: in.missing}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		// Envoy accepts a value_match on a non-string input, but it never
 		// matches.
-		if in.buildPatternMatchClause == nil {
-			return matcherTreePredicate{}, wrapFieldError("value_match",
+		if in.patternClause == nil {
+			return treePredicate{}, wrapFieldError("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
 			!test.ValueMatch.GetIgnoreCase() {
-			p.matchClause = in.buildExactMatchClause(exact.Exact)
+			p.matchClause = in.exactClause(exact.Exact)
 			return p, nil
 		}
 		pattern, err := translateXDSStringMatcher(test.ValueMatch)
 		if err != nil {
-			return matcherTreePredicate{}, wrapFieldError("value_match", err)
+			return treePredicate{}, wrapFieldError("value_match", err)
 		}
-		p.matchClause = in.buildPatternMatchClause(pattern)
+		p.matchClause = in.patternClause(pattern)
 		return p, nil
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch:
 		p.matchClause, err = translateInputMatcher(test.CustomMatch.GetTypedConfig(), in)
 		return p, wrapFieldError("custom_match", err)
 	}
-	return matcherTreePredicate{}, errors.New("matcher: missing or unsupported type")
+	return treePredicate{}, errors.New("matcher: missing or unsupported type")
 }
 
 // translateInputMatcher converts config, a custom input matcher, to a clause on
 // the request attribute that the input in describes. Only the IP and metadata
 // matchers are supported, whose results depend on nothing but the request.
-func translateInputMatcher(config *anypb.Any, in *matcherTreeDataInput) (authz.Clause, error) {
+func translateInputMatcher(config *anypb.Any, in *dataInput) (authz.Clause, error) {
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.buildPatternMatchClause != nil:
+	case config.MessageIs(&addresses) && in.patternClause != nil:
 		// stat_prefix only names an unused counter.
 		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err
 		}
 		ranges, err := parseCIDRs(addresses.GetCidrRanges())
-		return in.buildCIDRMatchClause(ranges...), wrapFieldError("cidr_ranges", err)
+		return in.cidrClause(ranges...), wrapFieldError("cidr_ranges", err)
 	case config.MessageIs(&value) && in.buildMetadataMatchClause != nil:
 		if err := unpackExtension(config, &value); err != nil {
 			return nil, err

@@ -107,7 +107,7 @@ func TestMatcherTreeExactValues(t *testing.T) {
 	}
 	// An exact port becomes a numeric test, so that explanations describe it as
 	// a port.
-	if got := destinationPortInput().buildExactMatchClause("8080"); !reflect.DeepEqual(got,
+	if got := destinationPortInput().exactClause("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf(`buildExactMatchClause("8080") = %#v, want the port range [8080, 8081)`, got)
 	}

@@ -179,11 +179,11 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	case *networkv3.RBAC:
 		s, l = extractNetworkRBACPolicies(m), networkLayer
 	}
-	enforced, err := f.translateRulesOrMatcherTree("", s.rules, s.matcher, l)
+	enforced, err := f.translate("", s.rules, s.matcher, l)
 	if err != nil {
 		return nil, err
 	}
-	shadow, err := f.translateRulesOrMatcherTree("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translate("shadow_", s.shadowRules, s.shadowMatcher, l)
 	// The note about rules being replaced by a tree must not count as a
 	// difference.
 	f.Notes = nil

@@ -62,8 +62,8 @@ var errNeedsFullProtoValidation = errors.New("not surely valid")
 func policyHasOnlyKnownFields(p *rbacv3.Policy) bool {
 	return p != nil && hasNoUnknownFields(p) && p.GetCondition() == nil && p.GetCheckedCondition() == nil &&
 		p.GetCelConfig() == nil &&
-		allSatisfy(p.GetPermissions(), permissionHasNoUnknownFields) &&
-		allSatisfy(p.GetPrincipals(), principalHasOnlyKnownFields)
+		allSatisfy(p.GetPermissions(), isKnownPermission) &&
+		allSatisfy(p.GetPrincipals(), isKnownPrincipal)
 }
 
 // hasNoUnknownFields reports whether m itself has no unknown fields. It does
@@ -79,61 +79,61 @@ func allSatisfy[M any](list []M, known func(M) bool) bool {
 	return true
 }
 
-func permissionHasNoUnknownFields(p *rbacv3.Permission) bool {
+func isKnownPermission(p *rbacv3.Permission) bool {
 	if p == nil || !hasNoUnknownFields(p) {
 		return false
 	}
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		return rule.AndRules != nil && hasNoUnknownFields(rule.AndRules) &&
-			allSatisfy(rule.AndRules.GetRules(), permissionHasNoUnknownFields)
+			allSatisfy(rule.AndRules.GetRules(), isKnownPermission)
 	case *rbacv3.Permission_OrRules:
 		return rule.OrRules != nil && hasNoUnknownFields(rule.OrRules) &&
-			allSatisfy(rule.OrRules.GetRules(), permissionHasNoUnknownFields)
+			allSatisfy(rule.OrRules.GetRules(), isKnownPermission)
 	case *rbacv3.Permission_NotRule:
-		return permissionHasNoUnknownFields(rule.NotRule)
+		return isKnownPermission(rule.NotRule)
 	case *rbacv3.Permission_Any, *rbacv3.Permission_DestinationPort:
 		return true
 	case *rbacv3.Permission_Header:
-		return headerMatcherHasNoUnknownFields(rule.Header)
+		return isKnownHeaderMatcher(rule.Header)
 	case *rbacv3.Permission_UrlPath:
 		return pathMatcherFieldsKnown(rule.UrlPath)
 	}
 	return false
 }
 
-func principalHasOnlyKnownFields(p *rbacv3.Principal) bool {
+func isKnownPrincipal(p *rbacv3.Principal) bool {
 	if p == nil || !hasNoUnknownFields(p) {
 		return false
 	}
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		return id.AndIds != nil && hasNoUnknownFields(id.AndIds) &&
-			allSatisfy(id.AndIds.GetIds(), principalHasOnlyKnownFields)
+			allSatisfy(id.AndIds.GetIds(), isKnownPrincipal)
 	case *rbacv3.Principal_OrIds:
 		return id.OrIds != nil && hasNoUnknownFields(id.OrIds) &&
-			allSatisfy(id.OrIds.GetIds(), principalHasOnlyKnownFields)
+			allSatisfy(id.OrIds.GetIds(), isKnownPrincipal)
 	case *rbacv3.Principal_NotId:
-		return principalHasOnlyKnownFields(id.NotId)
+		return isKnownPrincipal(id.NotId)
 	case *rbacv3.Principal_Any:
 		return true
 	case *rbacv3.Principal_Header:
-		return headerMatcherHasNoUnknownFields(id.Header)
+		return isKnownHeaderMatcher(id.Header)
 	case *rbacv3.Principal_UrlPath:
 		return pathMatcherFieldsKnown(id.UrlPath)
 	case *rbacv3.Principal_FilterState:
 		m := id.FilterState
 		text, ok := m.GetMatcher().(*matcherv3.FilterStateMatcher_StringMatch)
-		return ok && hasNoUnknownFields(m) && stringMatcherHasNoUnknownFields(text.StringMatch)
+		return ok && hasNoUnknownFields(m) && isKnownStringMatcher(text.StringMatch)
 	}
 	return false
 }
 
 func pathMatcherFieldsKnown(m *matcherv3.PathMatcher) bool {
-	return m != nil && hasNoUnknownFields(m) && stringMatcherHasNoUnknownFields(m.GetPath())
+	return m != nil && hasNoUnknownFields(m) && isKnownStringMatcher(m.GetPath())
 }
 
-func headerMatcherHasNoUnknownFields(m *routev3.HeaderMatcher) bool {
+func isKnownHeaderMatcher(m *routev3.HeaderMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}
@@ -141,12 +141,12 @@ func headerMatcherHasNoUnknownFields(m *routev3.HeaderMatcher) bool {
 	case nil, *routev3.HeaderMatcher_PresentMatch:
 		return true
 	case *routev3.HeaderMatcher_StringMatch:
-		return stringMatcherHasNoUnknownFields(match.StringMatch)
+		return isKnownStringMatcher(match.StringMatch)
 	}
 	return false
 }
 
-func stringMatcherHasNoUnknownFields(m *matcherv3.StringMatcher) bool {
+func isKnownStringMatcher(m *matcherv3.StringMatcher) bool {
 	if m == nil || !hasNoUnknownFields(m) {
 		return false
 	}

@@ -36,7 +36,7 @@ type TargetOutcome struct {
 func (r *Report) EvaluateTargets() []TargetOutcome {
 	var outcomes []TargetOutcome
 	for _, t := range PerformanceTargets() {
-		o := TargetOutcome{PerformanceTarget: t, Saturated: r.isLatencyInvalidDueToOverload(t, ProxyWaypoint)}
+		o := TargetOutcome{PerformanceTarget: t, Saturated: r.isOverloaded(t, ProxyWaypoint)}
 		o.WaypointMeasurement, o.HasMeasurement = r.targetValue(t, ProxyWaypoint)
 		if t.RelativeToEnvoy {
 			o.FloorMeasurement, _ = r.targetValue(t, ProxyHAProxy)
@@ -55,15 +55,15 @@ func (r *Report) EvaluateTargets() []TargetOutcome {
 
 // targetValue returns the named proxy's value for t, or false if it has none.
 func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bool) {
-	if r.isLatencyInvalidDueToOverload(t, proxyName) {
+	if r.isOverloaded(t, proxyName) {
 		return 0, false
 	}
 	return t.computeValue(r, proxyName)
 }
 
-// isLatencyInvalidDueToOverload reports whether t is a latency target whose
-// value for the named proxy would depend on a saturated proxy.
-func (r *Report) isLatencyInvalidDueToOverload(t PerformanceTarget, proxyName string) bool {
+// isOverloaded reports whether t is a latency target whose value for the named
+// proxy would depend on a saturated proxy.
+func (r *Report) isOverloaded(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
 		return r.wasProxyOverloaded(scenarioName, proxyName) ||
 			t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)

@@ -45,7 +45,7 @@ const (
 // them.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
-		newTargetRelativeToEnvoy("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.10),
+		envoyTarget("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.10),
 		newLatencyTarget("P99 latency with updates, 50 Services", ScenarioDisturbed, p99Millis),
 		newLatencyTarget("P99.9 latency with updates, 50 Services", ScenarioDisturbed, p999Millis),
 		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
@@ -54,13 +54,13 @@ func PerformanceTargets() []PerformanceTarget {
 			Description: "CPU in the scenario with the highest ratio", ScenarioNames: []string{ScenarioMeshRate},
 			Unit: UnitRatio, Limit: 0.75, RelativeToEnvoy: true, computeValue: highestCPURatio,
 		},
-		newTargetRelativeToEnvoy("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 2.0/3),
-		newTargetRelativeToEnvoy("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.30),
-		newTargetRelativeToEnvoy("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.08),
-		newTargetRelativeToEnvoy("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
-		newTargetRelativeToEnvoy("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
-		newTargetRelativeToEnvoy("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
-		newTargetRelativeToEnvoy("CPU per request with a repeated RS256 token", ScenarioJWT, printedCPU, 1.0/5),
+		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 2.0/3),
+		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.30),
+		envoyTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.08),
+		envoyTarget("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
+		envoyTarget("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
+		envoyTarget("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
+		envoyTarget("CPU per request with a repeated RS256 token", ScenarioJWT, printedCPU, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
@@ -88,28 +88,27 @@ func PerformanceTargets() []PerformanceTarget {
 		},
 		// The limit allows for flow-control windows that must grow twice, once
 		// on each side of the proxy.
-		newUpperLimitTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyUpload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
-		newUpperLimitTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyDownload, transferTimeRelativeToNoProxy, 1.5, UnitRatio),
-		newUpperLimitTarget("Working set when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
-		newUpperLimitTarget("Working set with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
-		newUpperLimitTarget("Peak working set with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
-		newUpperLimitTarget("Peak working set with eight slow 150 MB downloads", "downloads-slow",
+		limitTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyUpload, transferSlowdown, 1.5, UnitRatio),
+		limitTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
+			ScenarioHighLatencyDownload, transferSlowdown, 1.5, UnitRatio),
+		limitTarget("Working set when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
+		limitTarget("Working set with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
+		limitTarget("Peak working set with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
+		limitTarget("Peak working set with eight slow 150 MB downloads", "downloads-slow",
 			memoryMB, 100, UnitMegabytes),
-		newTargetRelativeToEnvoy("Startup time with 10,000 services", ScenarioManyServices, printedStartup, 1.0/5),
-		newTargetRelativeToEnvoy("Working set with 10,000 services", ScenarioManyServices, printedWorkingSet, 1.0/4),
-		newUpperLimitTarget("Time to apply an endpoint change with 10,000 services",
+		envoyTarget("Startup time with 10,000 services", ScenarioManyServices, printedStartup, 1.0/5),
+		envoyTarget("Working set with 10,000 services", ScenarioManyServices, printedWorkingSet, 1.0/4),
+		limitTarget("Time to apply an endpoint change with 10,000 services",
 			ScenarioManyServices, millisToApplyEndpointUpdate, 5, UnitMillis),
-		newUpperLimitTarget("Time to add a service to 10,000 services",
+		limitTarget("Time to add a service to 10,000 services",
 			ScenarioManyServices, millisToApplyNewService, 100, UnitMillis),
-		newUpperLimitTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocationsPerRequest, 2, UnitPerReq),
+		limitTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocationsPerRequest, 2, UnitPerReq),
 	}
 }
 
-// newTargetRelativeToEnvoy returns a target that limits m to a fraction of
-// Envoy's value.
-func newTargetRelativeToEnvoy(description, scenarioName string, m printableMetric, limit float64) PerformanceTarget {
+// envoyTarget returns a target that limits m to a fraction of Envoy's value.
+func envoyTarget(description, scenarioName string, m printableMetric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
 		RelativeToEnvoy: true, computeValue: ratioToEnvoy(scenarioName, m),
@@ -119,7 +118,7 @@ func newTargetRelativeToEnvoy(description, scenarioName string, m printableMetri
 // newLatencyTarget returns a target that limits a percentile to Envoy's. Pauses
 // of the machine determine much of the tail, so even the relay is close to that.
 func newLatencyTarget(description, scenarioName string, m metric) PerformanceTarget {
-	t := newTargetRelativeToEnvoy(description, scenarioName, newPrintableLatency(m), 1)
+	t := envoyTarget(description, scenarioName, newPrintableLatency(m), 1)
 	t.NeedsSustainedRate, t.NotEnforcedWithSlack = true, true
 	return t
 }
@@ -137,8 +136,8 @@ func highestCPURatio(r *Report, proxyName string) (float64, bool) {
 	return highest, highest > 0
 }
 
-// newUpperLimitTarget returns a target that limits the median of m.
-func newUpperLimitTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
+// limitTarget returns a target that limits the median of m.
+func limitTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
 	return PerformanceTarget{
 		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
 		computeValue: medianValue(scenarioName, m),

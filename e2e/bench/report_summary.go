@@ -116,16 +116,16 @@ func (r *Report) Summarize() {
 			Scenario: scenario, ProxyName: proxy, RoundCount: len(samples), MedianSample: medianSample(samples),
 		}
 		if proxy != reference {
-			s.CPURatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, cpuMicros)
-			s.RequestRateRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, requestsPerSecond)
-			s.MemoryRatioToReference = r.metricRatioBetweenProxies(scenario, proxy, reference, memoryMB)
+			s.CPURatioToReference = r.metricRatio(scenario, proxy, reference, cpuMicros)
+			s.RequestRateRatio = r.metricRatio(scenario, proxy, reference, requestsPerSecond)
+			s.MemoryRatioToReference = r.metricRatio(scenario, proxy, reference, memoryMB)
 			if first.OfferedRate > 0 && !r.wasProxyOverloaded(scenario, proxy) &&
 				!r.wasProxyOverloaded(scenario, reference) {
-				s.P99LatencyRatio = r.metricRatioBetweenProxies(scenario, proxy, reference, p99Millis)
+				s.P99LatencyRatio = r.metricRatio(scenario, proxy, reference, p99Millis)
 			}
 		}
 		if proxy != ProxyHAProxy {
-			s.CPURatioToHAProxy = r.metricRatioBetweenProxies(scenario, proxy, ProxyHAProxy, cpuMicros)
+			s.CPURatioToHAProxy = r.metricRatio(scenario, proxy, ProxyHAProxy, cpuMicros)
 		}
 		r.Summary = append(r.Summary, s)
 	}
@@ -138,9 +138,9 @@ func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
 }
 
-// metricRatioBetweenProxies returns the named proxy's median of m divided by
-// that of otherProxy, or 0 if either was not measured.
-func (r *Report) metricRatioBetweenProxies(scenarioName, proxyName, otherProxy string, m metric) float64 {
+// metricRatio returns the named proxy's median of m divided by that of
+// otherProxy, or 0 if either was not measured.
+func (r *Report) metricRatio(scenarioName, proxyName, otherProxy string, m metric) float64 {
 	return ratio(r.median(scenarioName, proxyName, m), r.median(scenarioName, otherProxy, m))
 }
 

@@ -125,7 +125,7 @@ func TestRatioUsesAllRoundsWhenEnvoyRanOnlyOnce(t *testing.T) {
 		newSample("a", ProxyEnvoy, 100, 0, 0), newSample("a", ProxyWaypoint, 90, 0, 0),
 		newSample("a", ProxyWaypoint, 20, 0, 0), newSample("a", ProxyWaypoint, 10, 0, 0),
 	}}
-	if got := r.metricRatioBetweenProxies("a", ProxyWaypoint, ProxyEnvoy, cpuMicros); got != 0.2 {
+	if got := r.metricRatio("a", ProxyWaypoint, ProxyEnvoy, cpuMicros); got != 0.2 {
 		t.Errorf("got ratio %v, want the median of all three rounds, 0.2", got)
 	}
 }

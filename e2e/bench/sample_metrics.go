@@ -26,9 +26,9 @@ func anonymousMemoryMB(s *Sample) float64 {
 	return float64(s.Memory.AnonymousBytes) / 1e6
 }
 
-// transferTimeRelativeToNoProxy returns the time of a transfer over a
-// high-latency link, divided by the time of the same transfer without a proxy.
-func transferTimeRelativeToNoProxy(s *Sample) float64 {
+// transferSlowdown returns the time of a transfer over a high-latency link,
+// divided by the time of the same transfer without a proxy.
+func transferSlowdown(s *Sample) float64 {
 	return ratio(s.HighLatencyTransferSeconds, s.TransferWithoutProxySeconds)
 }
 

@@ -12,11 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// numPoliciesToMakeProxyCPUBound is the number of path template policies for
-// which gowaypoint needs about 100 µs per decision. The proxy then dominates
-// the CPU usage, even if it shares a CPU with the load generator and the
-// backend.
-const numPoliciesToMakeProxyCPUBound = 1500
+// cpuBoundPolicies is the number of path template policies for which gowaypoint
+// needs about 100 µs per decision. The proxy then dominates the CPU usage, even
+// if it shares a CPU with the load generator and the backend.
+const cpuBoundPolicies = 1500
 
 // cpuScalingScenarios returns the benchmark scenario that loads a single HBONE
 // connection, first with the proxy on one CPU and then on two.
@@ -24,9 +23,9 @@ func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
 		Name: ScenarioTwoCoreScaling,
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that "+
-			"cannot be indexed", formatThousands(numPoliciesToMakeProxyCPUBound)),
+			"cannot be indexed", formatThousands(cpuBoundPolicies)),
 		InShortSuite: true, OnlyInFullSuite: true, customMeasureFunc: measureTwoCoreSpeedup,
-		Policy: testmesh.AllowPolicyOptions{PolicyCount: numPoliciesToMakeProxyCPUBound, UsePathTemplates: true},
+		Policy: testmesh.AllowPolicyOptions{PolicyCount: cpuBoundPolicies, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {

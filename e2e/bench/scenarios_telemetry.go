@@ -43,9 +43,9 @@ func telemetryScenarios() []Scenario {
 // and trace spans during a benchmark. A receiver is nil if the scenario does
 // not use it.
 type telemetrySinks struct {
-	accessLogLineCounter *sink.LineCounter
-	spanCounter          *sink.SpanCounter
-	traceSamplePercent   float64
+	logLines           *sink.LineCounter
+	spanCounter        *sink.SpanCounter
+	traceSamplePercent float64
 }
 
 // startTelemetrySinks starts the access log and span receivers that the
@@ -55,10 +55,10 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 	var t telemetrySinks
 	var err error
 	if scenario.AccessLog {
-		if t.accessLogLineCounter, err = sink.NewLineCounter(); err != nil {
+		if t.logLines, err = sink.NewLineCounter(); err != nil {
 			return nil, err
 		}
-		setup.Config.Telemetry.EnableAccessLog, setup.Stdout = true, t.accessLogLineCounter.PipeWriter()
+		setup.Config.Telemetry.EnableAccessLog, setup.Stdout = true, t.logLines.PipeWriter()
 	}
 	if scenario.Tracing {
 		collector := l.loopbackAddr(4)
@@ -76,8 +76,8 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 }
 
 func (t *telemetrySinks) close() {
-	if t.accessLogLineCounter != nil {
-		t.accessLogLineCounter.Close()
+	if t.logLines != nil {
+		t.logLines.Close()
 	}
 	if t.spanCounter != nil {
 		t.spanCounter.Close()
@@ -88,10 +88,10 @@ func (t *telemetrySinks) close() {
 // output as an error, for use in diagnostics. It returns nil if standard output
 // went to the proxy's log.
 func (t *telemetrySinks) newErrorQuotingProxyOutput() error {
-	if t.accessLogLineCounter == nil {
+	if t.logLines == nil {
 		return nil
 	}
-	return errors.New(t.accessLogLineCounter.FirstBytesReceived())
+	return errors.New(t.logLines.FirstBytesReceived())
 }
 
 // telemetryFlushTimeout is how long to wait for the last log lines and spans.
@@ -113,8 +113,8 @@ func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) er
 		return nil
 	}
 	var lines, spans error
-	if t.accessLogLineCounter != nil {
-		lines = wait("access log lines", requests-requests/100, t.accessLogLineCounter.Count)
+	if t.logLines != nil {
+		lines = wait("access log lines", requests-requests/100, t.logLines.Count)
 	}
 	if t.spanCounter != nil {
 		minCount := requests - requests/100

@@ -16,9 +16,9 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// ChartObjects holds the decoded objects of a rendered chart. Each map is keyed
-// by "namespace/name".
-type ChartObjects struct {
+// Objects holds the decoded objects of a rendered chart. Each map is keyed by
+// "namespace/name".
+type Objects struct {
 	Deployments       map[string]*appsv1.Deployment
 	Services          map[string]*corev1.Service
 	ServiceAccounts   map[string]*corev1.ServiceAccount
@@ -56,18 +56,18 @@ type PodMonitor struct {
 
 // Decode parses manifests strictly. It returns an error for an unknown field, a
 // duplicate key, an unexpected kind or a duplicate object.
-func Decode(manifests []string) (ChartObjects, error) {
+func Decode(manifests []string) (Objects, error) {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
 		corev1.AddToScheme, appsv1.AddToScheme, autoscalingv2.AddToScheme, policyv1.AddToScheme,
 		networkingv1.AddToScheme, gatewayv1.Install,
 	} {
 		if err := add(scheme); err != nil {
-			return ChartObjects{}, err
+			return Objects{}, err
 		}
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
-	out := ChartObjects{
+	out := Objects{
 		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{},
 		ServiceAccounts:   map[string]*corev1.ServiceAccount{},
 		Gateways:          map[string]*gatewayv1.Gateway{},
@@ -78,13 +78,13 @@ func Decode(manifests []string) (ChartObjects, error) {
 	}
 	for _, text := range manifests {
 		if handled, err := out.decodePrometheusObject(text); err != nil {
-			return ChartObjects{}, fmt.Errorf("%w in\n%s", err, text)
+			return Objects{}, fmt.Errorf("%w in\n%s", err, text)
 		} else if handled {
 			continue
 		}
 		object, kind, err := decoder.Decode([]byte(text), nil, nil)
 		if err != nil {
-			return ChartObjects{}, fmt.Errorf("%w in\n%s", err, text)
+			return Objects{}, fmt.Errorf("%w in\n%s", err, text)
 		}
 		switch o := object.(type) {
 		case *appsv1.Deployment:
@@ -107,7 +107,7 @@ func Decode(manifests []string) (ChartObjects, error) {
 			err = fmt.Errorf("kind %s is not one that the chart makes", kind)
 		}
 		if err != nil {
-			return ChartObjects{}, err
+			return Objects{}, err
 		}
 	}
 	return out, nil
@@ -115,7 +115,7 @@ func Decode(manifests []string) (ChartObjects, error) {
 
 // decodePrometheusObject decodes the manifest text into o if it is a PodMonitor
 // or a PrometheusRule, and reports whether it was.
-func (o ChartObjects) decodePrometheusObject(text string) (bool, error) {
+func (o Objects) decodePrometheusObject(text string) (bool, error) {
 	switch {
 	case strings.Contains(text, "\nkind: PodMonitor\n"):
 		m := &PodMonitor{}

@@ -36,7 +36,7 @@ func istioSourceDir(t *testing.T) string {
 // The file describes a Gateway named "namespace" in the namespace "default", on
 // network-1. It was rendered without Helm values, so the function substitutes
 // the values of a default installation.
-func istioTemplateObjects(t *testing.T, istio string) ChartObjects {
+func istioTemplateObjects(t *testing.T, istio string) Objects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,
 		"pilot/pkg/config/kube/gatewaycommon/testdata/deployment/waypoint.yaml"))

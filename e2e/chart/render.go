@@ -23,38 +23,37 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// RenderedChart holds the manifests that "helm install" would apply and the
-// notes that it would print.
-type RenderedChart struct {
+// Rendered holds the manifests that "helm install" would apply and the notes
+// that it would print.
+type Rendered struct {
 	// Manifests has one object per element, ordered by template name and then
 	// by waypoint.
 	Manifests []string
 	Notes     string
 }
 
-// RenderHelmChart renders the chart in dir for the named release in namespace.
-// values is a YAML document, and "" selects the defaults. Errors from the
-// chart's schema and from the checks in its templates are returned as Helm
-// reports them.
-func RenderHelmChart(ctx context.Context, dir fs.FS, release, namespace, values string) (RenderedChart, error) {
+// Render renders the chart in dir for the named release in namespace. values is
+// a YAML document, and "" selects the defaults. Errors from the chart's schema
+// and from the checks in its templates are returned as Helm reports them.
+func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (Rendered, error) {
 	loaded, err := loadChart(dir)
 	if err != nil {
-		return RenderedChart{}, err
+		return Rendered{}, err
 	}
 	given := map[string]any{}
 	if err := yaml.UnmarshalStrict([]byte(values), &given); err != nil {
-		return RenderedChart{}, fmt.Errorf("values: %w", err)
+		return Rendered{}, fmt.Errorf("values: %w", err)
 	}
 	top, err := util.ToRenderValues(loaded, given,
 		common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: true}, nil)
 	if err != nil {
-		return RenderedChart{}, err
+		return Rendered{}, err
 	}
 	files, err := engine.Engine{Strict: true}.RenderWithContext(ctx, loaded, top)
 	if err != nil {
-		return RenderedChart{}, err
+		return Rendered{}, err
 	}
-	var out RenderedChart
+	var out Rendered
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if path.Base(name) == "NOTES.txt" {
 			out.Notes = files[name]
@@ -67,7 +66,7 @@ func RenderHelmChart(ctx context.Context, dir fs.FS, release, namespace, values 
 				break
 			}
 			if err != nil {
-				return RenderedChart{}, fmt.Errorf("%s: %w", name, err)
+				return Rendered{}, fmt.Errorf("%s: %w", name, err)
 			}
 			if text := strings.TrimSpace(string(bytes.TrimPrefix(bytes.TrimSpace(document),
 				[]byte("---")))); text != "" {

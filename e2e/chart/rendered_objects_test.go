@@ -48,9 +48,9 @@ func exampleValues(t *testing.T) map[string]string {
 	return out
 }
 
-func mustRender(t *testing.T, values string) (RenderedChart, ChartObjects) {
+func mustRender(t *testing.T, values string) (Rendered, Objects) {
 	t.Helper()
-	r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, values)
+	r, err := Render(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestExamplesMatchGolden(t *testing.T) {
 	}
 }
 
-func checkObjectsConsistent(t *testing.T, o ChartObjects) {
+func checkObjectsConsistent(t *testing.T, o Objects) {
 	t.Helper()
 	if len(o.Deployments) == 0 || len(o.Services) != len(o.Deployments) || len(o.Gateways) != len(o.Deployments) {
 		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments),

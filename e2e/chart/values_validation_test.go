@@ -147,7 +147,7 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := RenderHelmChart(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, tc.values)
+			r, err := Render(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, tc.values)
 			if err == nil {
 				t.Fatalf("rendering succeeded, want an error; manifests:\n%s", strings.Join(r.Manifests, "\n"))
 			}

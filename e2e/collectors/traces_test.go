@@ -163,7 +163,7 @@ func TestClientWaypointAndBackendSpansShareOneTrace(t *testing.T) {
 			}
 		})
 	}
-	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
+	for _, e := range m.Waypoint.ConfigReport().UnsupportedFields {
 		if e.Class == xdsfields.FailClosed {
 			t.Errorf("%s unexpectedly fails closed: %s", e.Path, e.Reason)
 		}
@@ -234,11 +234,11 @@ func TestUnsupportedTracersAreReported(t *testing.T) {
 	m, _, _ := startMesh(t, tracingTelemetry("echo-v1", "datadog")+tracingTelemetry("echo-v2", "skywalking"), nil)
 	for _, want := range []string{"DatadogConfig is not supported", "SkyWalkingConfig is not supported"} {
 		found := false
-		for _, n := range m.Waypoint.UnsupportedConfigReport().Notes {
+		for _, n := range m.Waypoint.ConfigReport().Notes {
 			found = found || strings.Contains(n.Text, want)
 		}
 		if !found {
-			t.Errorf("warnings = %v, want one about %s", m.Waypoint.UnsupportedConfigReport().Notes, want)
+			t.Errorf("warnings = %v, want one about %s", m.Waypoint.ConfigReport().Notes, want)
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {

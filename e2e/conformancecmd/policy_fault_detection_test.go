@@ -249,7 +249,7 @@ func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 // installHTTPPolicies replaces the HTTP RBAC filters in r with those that
 // istiod would generate from the policies in text.
 func installHTTPPolicies(t *testing.T, r *testmesh.XDSResources, text string) {
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})

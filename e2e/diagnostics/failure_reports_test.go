@@ -100,7 +100,7 @@ type meshWithDiagnostics struct {
 // and its metrics all report the request failure that r describes. The error
 // names the first of them that does not.
 func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
-	var top admin.TopEndpointResponse
+	var top admin.TopResponse
 	if err := json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	case r.wantDenyingPolicy != "":
 		logged, series = " denied\" .* policy="+r.wantDenyingPolicy+" ",
 			`waypoint_authz_decisions_total{policy="`+r.wantDenyingPolicy+`"`
-		shown = slices.ContainsFunc(top.PolicyDecisionCounts, func(p admin.PolicyDecisionCount) bool {
+		shown = slices.ContainsFunc(top.Decisions, func(p admin.DecisionCount) bool {
 			return p.Policy == r.wantDenyingPolicy && p.Result == "denied" && p.Decisions > 0
 		}) && slices.ContainsFunc(top.Denials, func(d *tap.Request) bool { return matchesRow(d.Reason, r.wantHint) })
 	case r.wantRetried != "":
@@ -133,7 +133,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		shown = slices.ContainsFunc(top.FailedOpen, matchesGroup)
 	case r.applicationStatus != "":
 		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
-		shown = slices.ContainsFunc(top.ClientErrorsFromBackends, matchesGroup)
+		shown = slices.ContainsFunc(top.AppClientErrors, matchesGroup)
 		// Istio's metric has no response flag for a status that the application
 		// sent.
 		scrape = strings.Join(slices.DeleteFunc(strings.SplitAfter(scrape, "\n"), func(line string) bool {
@@ -142,7 +142,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		}), "")
 	default:
 		logged, series = "problem="+r.wantConfigProblem+" ", `waypoint_problems{problem="`+r.wantConfigProblem+`"}`
-		for _, p := range top.OngoingProxyProblems {
+		for _, p := range top.Problems {
 			shown = shown || string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint)
 		}
 	}
@@ -154,7 +154,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	}
 	if !shown {
 		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.FailureCounts,
-			top.PolicyDecisionCounts, top.OngoingProxyProblems)
+			top.Decisions, top.Problems)
 	}
 	if !hasNonzeroSeries(scrape, series) {
 		return fmt.Errorf("%s is not above 0", series)

@@ -62,7 +62,7 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {
-		var top admin.TopEndpointResponse
+		var top admin.TopResponse
 		testutil.NoError(t, json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top))
 		if !slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool {
 			return c.Service == host(r.calledService) && c.Backend == host(r.wantTapBackend) &&

@@ -14,8 +14,8 @@ import (
 // for any other reason, the string result describes the mismatch. It is empty
 // if the outcomes agree.
 func compareOutcomes(
-	s *pair.FilterChainPolicies, c *pair.CompiledPolicySet, request *authz.Request,
-	envoy pair.RBACFilterChainResult, explain bool,
+	s *pair.ChainPolicies, c *pair.CompiledPolicySet, request *authz.Request,
+	envoy pair.ChainResult, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
 	authzOutcome, err := c.Decide(request, explain)
 	if err != nil {
@@ -40,7 +40,7 @@ func compareOutcomes(
 // must agree with Envoy when no deviation is enabled, and with package authz
 // when all are.
 func explainDifference(
-	s *pair.FilterChainPolicies, request *authz.Request, authzOutcome, envoy pair.RBACFilterChainResult,
+	s *pair.ChainPolicies, request *authz.Request, authzOutcome, envoy pair.ChainResult,
 ) (oracle.EnvoyDeviation, bool) {
 	if oracle.Decide(s, request, 0) != envoy || oracle.Decide(s, request, oracle.AllDeviations) != authzOutcome {
 		return 0, false

@@ -26,10 +26,10 @@ const (
 // Envoy have different outcomes, and for which the difference is not one of the
 // documented, deliberate ones.
 type MismatchWithEnvoy struct {
-	PolicySet          *pair.FilterChainPolicies
-	Request            *pair.Request
-	ClientConnSettings *pair.ClientConnSettings
-	Description        string
+	PolicySet    *pair.ChainPolicies
+	Request      *pair.Request
+	ConnSettings *pair.ConnSettings
+	Description  string
 }
 
 // A Report holds the statistics and failures from comparing the decisions of
@@ -119,14 +119,12 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 // together, and the same sets compiled by package authz. Half of the sets are
 // generated directly as Envoy RBAC protobufs. The other half are translated
 // from random AuthorizationPolicies.
-func generatePolicySets(
-	seed, load uint64, network bool,
-) ([]*pair.FilterChainPolicies, []*pair.CompiledPolicySet, error) {
-	var sets []*pair.FilterChainPolicies
+func generatePolicySets(seed, load uint64, network bool) ([]*pair.ChainPolicies, []*pair.CompiledPolicySet, error) {
+	var sets []*pair.ChainPolicies
 	var compiled []*pair.CompiledPolicySet
 	for i := range uint64(policySetsPerBatch) {
 		w := gen.New(seed, load*policySetsPerBatch+i)
-		var s *pair.FilterChainPolicies
+		var s *pair.ChainPolicies
 		origin := "RBAC"
 		if i%2 == 0 {
 			s = w.RandomRBACPolicySet(network)
@@ -148,11 +146,11 @@ func generatePolicySets(
 }
 
 func (r *Report) compareRandomRequestsWithEnvoy(
-	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.FilterChainPolicies,
+	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.ChainPolicies,
 	compiled []*pair.CompiledPolicySet,
 ) error {
 	w := gen.New(seed, ^load)
-	conns := make([]*pair.ClientConnSettings, connsPerBatch)
+	conns := make([]*pair.ConnSettings, connsPerBatch)
 	queries := make([][]reference.Query, connsPerBatch)
 	for i := range conns {
 		conns[i] = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
@@ -160,7 +158,7 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 	for i, s := range sets {
 		for _, request := range w.RandomRequests(s, requestsPerPolicySet) {
 			k := w.IntN(connsPerBatch)
-			queries[k] = append(queries[k], reference.Query{IndexOfPolicySetToUse: i, Request: request})
+			queries[k] = append(queries[k], reference.Query{PolicySet: i, Request: request})
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -169,8 +167,7 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 		port := e.Port(c.Listener)
 		group.Go(func() error {
 			return e.RunQueries(ctx, c, queries[k], func(q reference.Query, reply *reference.Reply) {
-				r.compareEnvoyReply(c, port, sets[q.IndexOfPolicySetToUse], compiled[q.IndexOfPolicySetToUse],
-					q.Request, reply)
+				r.compareEnvoyReply(c, port, sets[q.PolicySet], compiled[q.PolicySet], q.Request, reply)
 			})
 		})
 	}
@@ -180,7 +177,7 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 // compareEnvoyReply compares Envoy's reply to one HTTP request with authz's
 // outcome, and records the result in r.
 func (r *Report) compareEnvoyReply(
-	c *pair.ClientConnSettings, port uint16, s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet,
+	c *pair.ConnSettings, port uint16, s *pair.ChainPolicies, compiled *pair.CompiledPolicySet,
 	request *pair.Request,
 	reply *reference.Reply,
 ) {
@@ -209,9 +206,9 @@ func (r *Report) compareEnvoyReply(
 // recordComparison compares the outcome of package authz for one policy set and
 // request with Envoy's outcome, and updates the statistics in r.
 func (r *Report) recordComparison(
-	s *pair.FilterChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ClientConnSettings,
+	s *pair.ChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSettings,
 	view *authz.Request,
-	envoy pair.RBACFilterChainResult,
+	envoy pair.ChainResult,
 ) {
 	explain := false
 	r.withLock(func() { explain = r.ComparisonCount%8 == 0 })
@@ -242,7 +239,7 @@ func (r *Report) recordComparison(
 // Envoy. Of consecutive failures for one policy set it keeps only the first,
 // because they often have the same cause.
 func (r *Report) recordFailure(
-	s *pair.FilterChainPolicies, request *pair.Request, c *pair.ClientConnSettings, description string,
+	s *pair.ChainPolicies, request *pair.Request, c *pair.ConnSettings, description string,
 ) {
 	r.withLock(func() {
 		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&

@@ -67,7 +67,7 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 			permission+`]}}}`), rules); err != nil {
 			t.Fatalf("parsing %s: %v", permission, err)
 		}
-		s := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
+		s := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
 		_, ours := s.Compile()
 		accepted, reason := envoyAccepts(t, s)
 		if (ours == nil) != (want == rejectedByNeither) || accepted != (want != rejectedByBoth) {
@@ -82,12 +82,12 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 // Envoy does not log every rejection, because it rate-limits those messages. A
 // set that has not loaded after one second, which is enough for any valid set,
 // therefore also counts as rejected.
-func envoyAccepts(t *testing.T, s *pair.FilterChainPolicies) (bool, string) {
+func envoyAccepts(t *testing.T, s *pair.ChainPolicies) (bool, string) {
 	t.Helper()
 	e := sharedEnvoy(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	err := e.LoadPolicySets(ctx, []*pair.FilterChainPolicies{s})
+	err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{s})
 	var rejected *reference.ConfigRejectedError
 	switch {
 	case err == nil:

@@ -27,9 +27,9 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratedBy, f.Description, f.ClientConnSettings,
+		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratedBy, f.Description, f.ConnSettings,
 			f.Request.AppendHTTP1(nil, ""),
-			f.FormatFixture(e.Port(f.ClientConnSettings.Listener)))
+			f.FormatFixture(e.Port(f.ConnSettings.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
 		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount,
@@ -53,6 +53,6 @@ func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 		if err := f.ShrinkTCP(ctx); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratedBy, f.Description, f.ClientConnSettings, f.FormatFixture(0))
+		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratedBy, f.Description, f.ConnSettings, f.FormatFixture(0))
 	}
 }

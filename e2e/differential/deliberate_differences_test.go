@@ -89,7 +89,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 			if err := protojson.Unmarshal([]byte(c.principal), principal); err != nil {
 				t.Fatal(err)
 			}
-			s := &pair.FilterChainPolicies{
+			s := &pair.ChainPolicies{
 				Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
 					"p": {
 						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -125,10 +125,10 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 
 // newPlaintextConnSettings returns a connection to the named listener, without
 // a PROXY header or a client certificate.
-func newPlaintextConnSettings(listener string) *pair.ClientConnSettings {
+func newPlaintextConnSettings(listener string) *pair.ConnSettings {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.EnvoyListeners, func(l pair.EnvoyListener) bool { return l.Name == listener })
-	c := &pair.ClientConnSettings{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}
+	c := &pair.ConnSettings{Listener: &pair.EnvoyListeners[i], Source: loopback, Destination: loopback}
 	if c.Listener.UnixSocket {
 		c.Source, c.Destination = netip.Addr{}, netip.Addr{}
 	}
@@ -137,16 +137,14 @@ func newPlaintextConnSettings(listener string) *pair.ClientConnSettings {
 
 // envoyOutcome loads s into the shared Envoy and returns its outcome for r on
 // the connection c.
-func envoyOutcome(
-	t *testing.T, s *pair.FilterChainPolicies, c *pair.ClientConnSettings, r *pair.Request,
-) pair.RBACFilterChainResult {
+func envoyOutcome(t *testing.T, s *pair.ChainPolicies, c *pair.ConnSettings, r *pair.Request) pair.ChainResult {
 	t.Helper()
 	ctx := context.Background()
 	e := sharedEnvoy(t)
-	if err := e.LoadPolicySets(ctx, []*pair.FilterChainPolicies{s}); err != nil {
+	if err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{s}); err != nil {
 		t.Fatal(err)
 	}
-	var outcome pair.RBACFilterChainResult
+	var outcome pair.ChainResult
 	err := e.RunQueries(ctx, c, []reference.Query{{Request: r}}, func(_ reference.Query, reply *reference.Reply) {
 		if reason := reply.MalformedReason(); reason != "" {
 			t.Errorf("Envoy rejected the request: %s", reason)

@@ -15,7 +15,7 @@ import (
 
 // formatFixture formats a policy set and a request as a text fixture that can
 // be pasted into the test data of authz/rbac.
-func formatFixture(s *pair.FilterChainPolicies, r *pair.Request, view *authz.Request) string {
+func formatFixture(s *pair.ChainPolicies, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
 	for i, f := range s.Filters {
 		if f.Rules != nil {

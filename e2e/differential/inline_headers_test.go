@@ -30,24 +30,23 @@ var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from hos
 // both predict which headers Envoy joins into one line.
 func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
-	var sets []*pair.FilterChainPolicies
+	var sets []*pair.ChainPolicies
 	var queries []reference.Query
 	for i, name := range names {
 		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
-		sets = append(sets,
-			&pair.FilterChainPolicies{
-				Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
-					"p": {
-						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
-						Principals:  []*rbacv3.Principal{comma},
-					},
-				}}}},
-			})
+		sets = append(sets, &pair.ChainPolicies{
+			Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+				"p": {
+					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+					Principals:  []*rbacv3.Principal{comma},
+				},
+			}}}},
+		})
 		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
 		queries = append(queries, reference.Query{
-			IndexOfPolicySetToUse: i,
+			PolicySet: i,
 			Request: &pair.Request{
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: lines,
 			},
@@ -59,7 +58,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	}
 	err := e.RunQueries(ctx, newPlaintextConnSettings("base"), queries,
 		func(q reference.Query, reply *reference.Reply) {
-			name := names[q.IndexOfPolicySetToUse]
+			name := names[q.PolicySet]
 			if reason := reply.MalformedReason(); reason != "" {
 				t.Errorf("header %s: Envoy's reply is malformed: %s", name, reason)
 				return

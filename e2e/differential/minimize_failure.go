@@ -14,7 +14,7 @@ import (
 func (f *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			i, description, err := firstCaseThatDiffersFromEnvoy(ctx, e, f.ClientConnSettings, candidates)
+			i, description, err := firstDifference(ctx, e, f.ConnSettings, candidates)
 			if i >= 0 {
 				f.Description = description
 			}
@@ -24,10 +24,10 @@ func (f *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) erro
 	return err
 }
 
-func firstCaseThatDiffersFromEnvoy(
-	ctx context.Context, e *reference.Envoy, c *pair.ClientConnSettings, candidates []shrink.PolicyRequestPair,
+func firstDifference(
+	ctx context.Context, e *reference.Envoy, c *pair.ConnSettings, candidates []shrink.PolicyRequestPair,
 ) (int, string, error) {
-	var sets []*pair.FilterChainPolicies
+	var sets []*pair.ChainPolicies
 	var queries []reference.Query
 	compiled := make([]*pair.CompiledPolicySet, len(candidates))
 	for i, p := range candidates {
@@ -36,7 +36,7 @@ func firstCaseThatDiffersFromEnvoy(
 			return -1, "", err
 		}
 		sets = append(sets, p.PolicySet)
-		queries = append(queries, reference.Query{IndexOfPolicySetToUse: i, Request: p.Request})
+		queries = append(queries, reference.Query{PolicySet: i, Request: p.Request})
 	}
 	if err := e.LoadPolicySets(ctx, sets); err != nil {
 		return -1, "", err
@@ -44,10 +44,9 @@ func firstCaseThatDiffersFromEnvoy(
 	first, description := -1, ""
 	err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 		r := newReport()
-		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.IndexOfPolicySetToUse], compiled[q.IndexOfPolicySetToUse],
-			q.Request, reply)
+		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.PolicySet], compiled[q.PolicySet], q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
-			first, description = q.IndexOfPolicySetToUse, r.Failures[0].Description
+			first, description = q.PolicySet, r.Failures[0].Description
 		}
 	})
 	return first, description, err
@@ -56,7 +55,7 @@ func firstCaseThatDiffersFromEnvoy(
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
 func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
-	view, _ := f.Request.ToAuthzRequest(f.ClientConnSettings, listenPort)
+	view, _ := f.Request.ToAuthzRequest(f.ConnSettings, listenPort)
 	return formatFixture(f.PolicySet, f.Request, view)
 }
 
@@ -66,12 +65,12 @@ func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
 func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			var sets []*pair.FilterChainPolicies
+			var sets []*pair.ChainPolicies
 			var sessions []reference.TCPSession
 			for i, p := range candidates {
 				sets = append(sets, p.PolicySet)
 				sessions = append(sessions,
-					reference.TCPSession{PolicySetIndex: i, Conn: f.ClientConnSettings, Request: p.Request})
+					reference.TCPSession{PolicySetIndex: i, Conn: f.ConnSettings, Request: p.Request})
 			}
 			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
@@ -83,8 +82,8 @@ func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 					return -1, err
 				}
 				r := newReport()
-				view, _ := p.Request.ToAuthzRequest(f.ClientConnSettings, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ClientConnSettings, view,
+				view, _ := p.Request.ToAuthzRequest(f.ConnSettings, 0)
+				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ConnSettings, view,
 					outcomes[i]); len(r.Failures) > 0 {
 					f.Description = r.Failures[0].Description
 					return i, nil

@@ -26,8 +26,8 @@ var normalizationModes = map[string]string{
 func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)
-	nothing := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
-	if err := e.LoadPolicySets(ctx, []*pair.FilterChainPolicies{nothing}); err != nil {
+	nothing := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
+	if err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{nothing}); err != nil {
 		t.Fatal(err)
 	}
 	loopback := netip.MustParseAddr("127.0.0.1")
@@ -38,7 +38,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 			continue
 		}
 		t.Run(mode, func(t *testing.T) {
-			c := &pair.ClientConnSettings{Listener: l, Source: loopback, Destination: loopback}
+			c := &pair.ConnSettings{Listener: l, Source: loopback, Destination: loopback}
 			var queries []reference.Query
 			for _, target := range pathTestTargets() {
 				queries = append(queries, reference.Query{

@@ -36,7 +36,7 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 		header := &routev3.HeaderMatcher{
 			Name: "x-a", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text},
 		}
-		s := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": {
+		s := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
 			Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Header{Header: header}}},
 		}}}}}}

@@ -189,7 +189,7 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	if n := requests.Load(); n < 500 {
 		t.Errorf("sent %d requests during the changes, want at least 500", n)
 	}
-	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.ConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)
 	}
 }

@@ -53,7 +53,7 @@ type realEnvoy struct {
 // A configSnapshot is the state of both proxies with the same configuration.
 type configSnapshot struct {
 	envoyDump []byte
-	report    *config.UnsupportedConfigReport // of gowaypoint
+	report    *config.Report // of gowaypoint
 }
 
 // startEnvoy starts an Envoy that uses the DNS server at dns, and directs the
@@ -179,7 +179,7 @@ func (e *realEnvoy) waitForACKs() {
 	})
 	dump, err := e.process.AdminRequest(context.Background(), http.MethodGet, "/config_dump?include_eds")
 	testutil.NoError(e.mesh.T, err)
-	e.snapshots = append(e.snapshots, configSnapshot{dump, e.mesh.Waypoint.UnsupportedConfigReport()})
+	e.snapshots = append(e.snapshots, configSnapshot{dump, e.mesh.Waypoint.ConfigReport()})
 }
 
 // resourcesForPlainEnvoy returns gowaypoint's xDS resources in a form that an

@@ -92,14 +92,14 @@ import (
 //	envoy="recv="  replaces all other outcomes on Envoy, for a reason listed in
 //	               docs/reference/envoy-differences.md
 type fixture struct {
-	path                  string
-	description           string
-	meshConfig            string
-	wantUnsupportedConfig []string
-	wantFailureLogLines   []string
-	skipEnvoyReason       string
-	dnsRecords            map[string][]string
-	sections              []fixtureSection
+	path                string
+	description         string
+	meshConfig          string
+	wantUnsupported     []string
+	wantFailureLogLines []string
+	skipEnvoyReason     string
+	dnsRecords          map[string][]string
+	sections            []fixtureSection
 }
 
 type fixtureSection struct {
@@ -120,12 +120,12 @@ type fixtureRequest struct {
 	path                         string
 	options                      map[string]string // valueless options map to ""
 	headers                      [][2]string
-	expectedOutcomes             []expectedRequestOutcome
+	expectedOutcomes             []expectation
 }
 
-// An expectedRequestOutcome is one assertion about the outcome of a request in
-// a test script. For example, pod=NAME asserts which pod received the request.
-type expectedRequestOutcome struct {
+// An expectation is one assertion about the outcome of a request in a test
+// script. For example, pod=NAME asserts which pod received the request.
+type expectation struct {
 	propertyToCheck  string // "status", "pod", "header NAME", etc.
 	isSubstringMatch bool   // written with ~ instead of =
 	wantValue        string
@@ -135,7 +135,7 @@ type expectedRequestOutcome struct {
 // when the script runs against Envoy instead of gowaypoint. The script
 // specifies it as envoy="...", and it replaces all other expected results.
 // envoyExpectation returns nil if both proxies must behave the same.
-func (r *fixtureRequest) envoyExpectation() (*expectedRequestOutcome, error) {
+func (r *fixtureRequest) envoyExpectation() (*expectation, error) {
 	for _, e := range r.expectedOutcomes {
 		if e.propertyToCheck == "envoy" {
 			out, err := parseExpectation(e.wantValue)
@@ -166,7 +166,7 @@ func readFixture(path string) (*fixture, error) {
 		case "census":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {
-					f.wantUnsupportedConfig = append(f.wantUnsupportedConfig, line)
+					f.wantUnsupported = append(f.wantUnsupported, line)
 				}
 			}
 		case "log":
@@ -295,26 +295,26 @@ func parseRequest(line string) (*fixtureRequest, error) {
 	return r, err
 }
 
-func parseExpectation(w string) (expectedRequestOutcome, error) {
+func parseExpectation(w string) (expectation, error) {
 	k, v, op, err := parseKeyValueWord(w)
 	switch {
 	case err != nil:
-		return expectedRequestOutcome{}, err
+		return expectation{}, err
 	case op == ":":
-		return expectedRequestOutcome{propertyToCheck: "header " + k, wantValue: v}, nil
+		return expectation{propertyToCheck: "header " + k, wantValue: v}, nil
 	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
-		return expectedRequestOutcome{propertyToCheck: "header " + k, isSubstringMatch: true, wantValue: v}, nil
+		return expectation{propertyToCheck: "header " + k, isSubstringMatch: true, wantValue: v}, nil
 	case op == "~":
-		return expectedRequestOutcome{propertyToCheck: k, isSubstringMatch: true, wantValue: v}, nil
+		return expectation{propertyToCheck: k, isSubstringMatch: true, wantValue: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":
-		return expectedRequestOutcome{propertyToCheck: k, wantValue: "yes"}, nil
+		return expectation{propertyToCheck: k, wantValue: "yes"}, nil
 	case op == "":
 		if _, err := strconv.Atoi(k); err != nil {
-			return expectedRequestOutcome{}, fmt.Errorf("%q is no outcome", w)
+			return expectation{}, fmt.Errorf("%q is no outcome", w)
 		}
-		return expectedRequestOutcome{propertyToCheck: "status", wantValue: k}, nil
+		return expectation{propertyToCheck: "status", wantValue: k}, nil
 	}
-	return expectedRequestOutcome{propertyToCheck: k, wantValue: v}, nil
+	return expectation{propertyToCheck: k, wantValue: v}, nil
 }
 
 // parseKeyValueWord splits w, which has the form key=value, key~value,

@@ -35,7 +35,7 @@ func (x *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error) 
 		return x.doTCP(r, from)
 	}
 	if c := x.webSockets[r.target]; c != nil {
-		return exchangeWebSocketMessage(c, r, &requestOutcome{observedValuesByName: map[string]string{}})
+		return exchangeWebSocketMessage(c, r, &requestOutcome{values: map[string]string{}})
 	}
 	x.mesh.Istiod.mu.Lock()
 	addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
@@ -111,7 +111,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	for _, h := range r.headers {
 		req.Header.Add(h[0], h[1])
 	}
-	o := &requestOutcome{requestID: id, observedValuesByName: map[string]string{}}
+	o := &requestOutcome{requestID: id, values: map[string]string{}}
 	if hasKey(r.options, "patience") {
 		d, err := time.ParseDuration(r.options["patience"])
 		if err != nil {
@@ -126,17 +126,17 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	}
 	resp, err := c.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) && hasKey(r.options, "patience") {
-		o.observedValuesByName["gave-up"] = "yes"
+		o.values["gave-up"] = "yes"
 		return o, nil
 	}
 	var connect hbonepeer.StatusError
 	if errors.As(err, &connect) {
-		o.observedValuesByName["no-tunnel"] = fmt.Sprint(int(connect))
+		o.values["no-tunnel"] = fmt.Sprint(int(connect))
 		return o, nil
 	}
 	var reset http2.StreamError
 	if errors.As(err, &reset) {
-		o.observedValuesByName["reset"] = reset.Code.String()
+		o.values["reset"] = reset.Code.String()
 		return o, nil
 	}
 	if err != nil {
@@ -145,19 +145,19 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	b, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil &&
-		slices.ContainsFunc(r.expectedOutcomes, func(e expectedRequestOutcome) bool { return e.propertyToCheck == "cut" }) {
-		o.observedValuesByName["cut"], err = "yes", nil
+		slices.ContainsFunc(r.expectedOutcomes, func(e expectation) bool { return e.propertyToCheck == "cut" }) {
+		o.values["cut"], err = "yes", nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	o.observedValuesByName["status"] = fmt.Sprint(resp.StatusCode)
-	o.observedValuesByName["body"], o.observedValuesByName["length"] = string(b), strconv.Itoa(len(b))
-	o.observedValuesByName["pod"] = resp.Header.Get("X-Pod")
+	o.values["status"] = fmt.Sprint(resp.StatusCode)
+	o.values["body"], o.values["length"] = string(b), strconv.Itoa(len(b))
+	o.values["pod"] = resp.Header.Get("X-Pod")
 	for k := range resp.Header {
-		o.observedValuesByName["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
+		o.values["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
 	}
-	o.observedValuesByName["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
+	o.values["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
 	return o, nil
 }
 
@@ -170,10 +170,10 @@ func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (
 		header.Add(h[0], h[1])
 	}
 	c, resp, err := from.dialWebSocket(ctx, addr, "ws://"+cmp.Or(r.options["host"], host)+r.path, header)
-	o := &requestOutcome{observedValuesByName: map[string]string{}}
+	o := &requestOutcome{values: map[string]string{}}
 	if resp != nil {
-		o.observedValuesByName["status"] = fmt.Sprint(resp.StatusCode)
-		o.observedValuesByName["pod"] = resp.Header.Get("X-Pod")
+		o.values["status"] = fmt.Sprint(resp.StatusCode)
+		o.values["pod"] = resp.Header.Get("X-Pod")
 		_ = resp.Body.Close()
 	}
 	if err != nil {
@@ -200,14 +200,14 @@ func exchangeWebSocketMessage(c *websocket.Conn, r *fixtureRequest, o *requestOu
 	if err == nil {
 		var b []byte
 		_, b, err = c.ReadMessage()
-		o.observedValuesByName["recv"] = string(b)
+		o.values["recv"] = string(b)
 	}
 	// The WebSocket library replaces os.ErrDeadlineExceeded with its own error.
 	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
 		return nil, err
 	}
 	if err != nil {
-		o.observedValuesByName["closed"] = "yes"
+		o.values["closed"] = "yes"
 	}
 	return o, nil
 }
@@ -283,7 +283,7 @@ func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 }
 
 func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, error) {
-	o := &requestOutcome{observedValuesByName: map[string]string{}}
+	o := &requestOutcome{values: map[string]string{}}
 	s := x.tcpSessions[r.target]
 	if s == nil {
 		addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
@@ -293,11 +293,11 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 		c, err := from.OpenTunnel(context.Background(), addr)
 		var connect hbonepeer.StatusError
 		if errors.As(err, &connect) {
-			o.observedValuesByName["no-tunnel"] = fmt.Sprint(int(connect))
+			o.values["no-tunnel"] = fmt.Sprint(int(connect))
 			return o, nil
 		}
 		if err != nil { // reset before the 200 was seen
-			o.observedValuesByName["closed"] = "yes"
+			o.values["closed"] = "yes"
 			return o, nil
 		}
 		s = &tcpSession{Conn: c}
@@ -309,7 +309,7 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 	}
 	if first := clientHello(r.options["hello"]) + r.options["send"]; first != "" {
 		if _, err := io.WriteString(s, first); err != nil {
-			o.observedValuesByName["recv"] = "write: " + err.Error()
+			o.values["recv"] = "write: " + err.Error()
 		}
 	}
 	if hasKey(r.options, "end") {
@@ -333,8 +333,8 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 		}
 	}
 	text, err := s.readN(want, limit)
-	if o.observedValuesByName["recv"] = text; err != nil && text == "" {
-		o.observedValuesByName["closed"], o.observedValuesByName["recv"] = "yes", "closed: "+err.Error()
+	if o.values["recv"] = text; err != nil && text == "" {
+		o.values["closed"], o.values["recv"] = "yes", "closed: "+err.Error()
 	}
 	return o, nil
 }

@@ -29,9 +29,9 @@ type fixtureRunner struct {
 	tcpSessions     map[string]*tcpSession
 	webSockets      map[string]*websocket.Conn
 	accessLogChecks []accessLogCheck
-	// requestIDsThatMustNotBeLogged lists the request IDs that must be absent
-	// from the access log once the expected lines have appeared.
-	requestIDsThatMustNotBeLogged []string
+	// unloggedIDs lists the request IDs that must be absent from the access log
+	// once the expected lines have appeared.
+	unloggedIDs []string
 	// unsupportedConfigSeen records the lines of the fixture's census section
 	// that have been observed.
 	unsupportedConfigSeen map[string]bool
@@ -43,9 +43,9 @@ type fixtureRunner struct {
 
 // A requestOutcome is the observed result of one request.
 type requestOutcome struct {
-	observedValuesByName map[string]string // by expectation key
-	requestID            string            // x-request-id, or "" if there is none
-	duration             time.Duration
+	values    map[string]string // by expectation key
+	requestID string            // x-request-id, or "" if there is none
+	duration  time.Duration
 }
 
 // An accessLogCheck is an expectation about the access log. It is checked
@@ -54,7 +54,7 @@ type accessLogCheck struct {
 	request        *fixtureRequest
 	requestID      string
 	accessLogField string
-	expectedRequestOutcome
+	expectation
 }
 
 // RunFixture starts a mesh, runs the fixture at path on it, and returns the
@@ -104,7 +104,7 @@ func RunFixture(t testing.TB, path string) *Mesh {
 		}
 	}
 	x.stopBackgroundRequests()
-	for _, want := range f.wantUnsupportedConfig {
+	for _, want := range f.wantUnsupported {
 		if !x.unsupportedConfigSeen[want] && !isTestingRealEnvoy() {
 			t.Errorf("%s: the census never said %q", path, want)
 		}
@@ -166,8 +166,8 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 		return
 	}
 	unwanted := 0
-	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.UnsupportedConfigReport()) {
-		i := slices.IndexFunc(x.fixture.wantUnsupportedConfig, func(want string) bool {
+	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.ConfigReport()) {
+		i := slices.IndexFunc(x.fixture.wantUnsupported, func(want string) bool {
 			return strings.Contains(problem, want)
 		})
 		if i < 0 {
@@ -179,11 +179,11 @@ func (x *fixtureRunner) checkUnsupportedConfig() {
 		if x.unsupportedConfigSeen == nil {
 			x.unsupportedConfigSeen = map[string]bool{}
 		}
-		x.unsupportedConfigSeen[x.fixture.wantUnsupportedConfig[i]] = true
+		x.unsupportedConfigSeen[x.fixture.wantUnsupported[i]] = true
 	}
 }
 
-func unsupportedConfigProblems(r *config.UnsupportedConfigReport) (problems []string) {
+func unsupportedConfigProblems(r *config.Report) (problems []string) {
 	for _, e := range r.UnsupportedFields {
 		if e.Class == xdsfields.FailClosed ||
 			e.Class == xdsfields.IgnoredAndReported && strings.HasPrefix(e.Reason, "this field is not supported") {
@@ -191,8 +191,8 @@ func unsupportedConfigProblems(r *config.UnsupportedConfigReport) (problems []st
 				fmt.Sprintf("%s %s: %s (%s: %s)", e.Class, e.Path, e.Reason, e.Resource, e.ExampleValue))
 		}
 	}
-	for _, b := range r.UnappliedResources {
-		if b.ServesLastGoodVersion {
+	for _, b := range r.Unapplied {
+		if b.ServesLastGood {
 			problems = append(problems, fmt.Sprintf("held back %s: %s", b.Resource, b.Reason))
 		}
 	}
@@ -267,7 +267,7 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 		if err != nil {
 			return append(problems, err.Error()), nil
 		}
-		seen[o.observedValuesByName["pod"]] = true
+		seen[o.values["pod"]] = true
 		for _, e := range r.expectationsForProxyUnderTest() {
 			switch e.propertyToCheck {
 			case "pods", "spread":
@@ -280,16 +280,16 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 			case "details":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_code_details", e})
 			case "unlogged":
-				x.requestIDsThatMustNotBeLogged = append(x.requestIDsThatMustNotBeLogged, o.requestID)
+				x.unloggedIDs = append(x.unloggedIDs, o.requestID)
 			case "flags":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_flags", e})
 			default:
 				if field, ok := strings.CutPrefix(e.propertyToCheck, "log."); ok {
 					logs = append(logs, accessLogCheck{r, o.requestID, field, e})
-				} else if got := o.observedValuesByName[strings.ToLower(e.propertyToCheck)]; !e.matches(got) {
+				} else if got := o.values[strings.ToLower(e.propertyToCheck)]; !e.matches(got) {
 					problems = append(problems,
 						fmt.Sprintf("%s is %q, want %q; all: %q", e.propertyToCheck, got, e.wantValue,
-							o.observedValuesByName))
+							o.values))
 				}
 			}
 		}
@@ -319,11 +319,11 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 
 // expectationsForProxyUnderTest returns the expectations of r that apply to the
 // proxy under test, which is either gowaypoint or Envoy.
-func (r *fixtureRequest) expectationsForProxyUnderTest() []expectedRequestOutcome {
+func (r *fixtureRequest) expectationsForProxyUnderTest() []expectation {
 	if other, err := r.envoyExpectation(); isTestingRealEnvoy() && other != nil && err == nil {
-		return []expectedRequestOutcome{*other}
+		return []expectation{*other}
 	}
-	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectedRequestOutcome) bool {
+	return slices.DeleteFunc(slices.Clone(r.expectedOutcomes), func(e expectation) bool {
 		return e.propertyToCheck == "envoy"
 	})
 }
@@ -381,7 +381,7 @@ func (l *failureLog) handler() slog.Handler {
 	}})
 }
 
-func (e expectedRequestOutcome) matches(got string) bool {
+func (e expectation) matches(got string) bool {
 	if e.isSubstringMatch {
 		return strings.Contains(got, e.wantValue)
 	}
@@ -413,7 +413,7 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	for _, id := range x.requestIDsThatMustNotBeLogged {
+	for _, id := range x.unloggedIDs {
 		if l := lines[id]; l != nil {
 			x.t.Errorf("%s: this should not be in the access log: %v", x.fixture.path, l)
 		}

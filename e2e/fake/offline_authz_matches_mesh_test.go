@@ -39,7 +39,7 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 	},
 		manifest.Options{})
 	testutil.NoError(t, err)
-	judge := proxypath.Evaluator{Manifests: set, URLPathNormalization: pathnorm.Base}
+	judge := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}
 	decisionCounts := map[string]int{}
 	for i := range services {
 		attached := m.ztunnelPolicies(proxyPathTestPodIP(i))
@@ -51,17 +51,17 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 					ClientIdentity: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount, Method: method,
 					Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
 				}
-				result, err := judge.Evaluate(proxypath.ClientAndDestinationOptions{
+				result, err := judge.Evaluate(proxypath.Options{
 					TargetOptions: manifest.TargetOptions{TargetName: fmt.Sprintf("Service/default/way-%d", i)},
 				}, &q)
 				testutil.NoError(t, err)
-				if len(result.ProxyResultsForEachPath) != 1 {
+				if len(result.Results) != 1 {
 					t.Fatalf("Evaluate() found %d paths, want 1: %v",
-						len(result.ProxyResultsForEachPath), result.DescribeOutcomes())
+						len(result.Results), result.DescribeOutcomes())
 				}
 				status, reached := 200, true // reached is ztunnel's decision
-				for k := range result.ProxyResultsForEachPath[0] {
-					s := &result.ProxyResultsForEachPath[0][k]
+				for k := range result.Results[0] {
+					s := &result.Results[0][k]
 					word := fmt.Sprint(s.Enforcer, " ", s.Decision())
 					decisionCounts[word]++
 					switch {

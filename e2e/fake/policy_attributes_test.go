@@ -188,7 +188,7 @@ spec:
 		}
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})
-	for _, problem := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
+	for _, problem := range unsupportedConfigProblems(m.Waypoint.ConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %s", problem)
 	}
 	from := m.ClientPod("sleep")

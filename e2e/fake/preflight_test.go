@@ -83,7 +83,7 @@ func runFixtureWithPreflight(t *testing.T, path string) {
 			t.Errorf("preflight reports failures for %q, but gowaypoint fails for %q", got, want)
 		}
 	}
-	if unsupported := len(f.wantUnsupportedConfig) > 0; anyFailure != unsupported {
+	if unsupported := len(f.wantUnsupported) > 0; anyFailure != unsupported {
 		t.Errorf("preflight reports a failure: %t, want %t", anyFailure, unsupported)
 	}
 	name := strings.TrimSuffix(filepath.Base(path), ".txt")
@@ -129,7 +129,7 @@ var hostInResourceName = regexp.MustCompile(`\|([^|, ]+)(?:,|$)`)
 // failingHosts returns the sorted hosts for which gowaypoint could not apply
 // the configuration. The empty host stands for a part that all services share.
 func failingHosts(s configSnapshot) (hosts []string) {
-	for _, r := range s.report.UnappliedResources {
+	for _, r := range s.report.Unapplied {
 		host := ""
 		if match := hostInResourceName.FindStringSubmatch(r.Resource); match != nil {
 			host = match[1]

@@ -118,7 +118,7 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
 	store := identity.NewStore(identity.StoreOptions{})
-	testutil.NoError(t, store.SetWorkloadCertificate(id.CertPEM, id.KeyPEM))
+	testutil.NoError(t, store.SetWorkloadCert(id.CertPEM, id.KeyPEM))
 	testutil.NoError(t, store.SetTrustAnchors(m.ca.RootPEM))
 	level := slog.LevelError
 	if testing.Verbose() {

@@ -44,11 +44,11 @@ func TestStoredXDSIsSupported(t *testing.T) {
 				t.Errorf("got %d listeners and %d clusters, want a complete configuration",
 					len(resources.Listeners), len(resources.Clusters))
 			}
-			for _, r := range report.UnappliedResources {
+			for _, r := range report.Unapplied {
 				t.Errorf("%s is not applied: %s", r.Resource, r.Reason)
 			}
 			for _, n := range report.Notes {
-				t.Errorf("%s has a note: %s", n.ResourceKindAndName, n.Text)
+				t.Errorf("%s has a note: %s", n.Resource, n.Text)
 			}
 			for _, f := range report.UnsupportedFields {
 				if f.Class > xdsfields.IgnoredWithoutEffect {

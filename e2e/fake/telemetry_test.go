@@ -305,7 +305,7 @@ spec:
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("istio_request_bytes_count of echo-v2 is missing, want it kept")
 	}
-	for _, p := range unsupportedConfigProblems(m.Waypoint.UnsupportedConfigReport()) {
+	for _, p := range unsupportedConfigProblems(m.Waypoint.ConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)
 	}
 }

@@ -44,7 +44,7 @@ func allows(rules *rbacv3.RBAC, f *flow, isHTTP bool, claims map[string]any) boo
 	if err != nil {
 		panic(err)
 	}
-	chain := &pair.FilterChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}, IsNetworkFilter: !isHTTP}
+	chain := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}, IsNetworkFilter: !isHTTP}
 	return oracle.Decide(chain, r, 0).Allowed
 }
 

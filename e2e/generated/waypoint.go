@@ -51,7 +51,7 @@ func (c *Cluster) waypointOf(p *pod) *runningWaypoint {
 	w := &runningWaypoint{cluster: c, pod: p, address: listener.Addr().String(), clients: map[*pod]*hbonepeer.Pool{}}
 	id := p.certificate()
 	secrets := identity.NewStore(identity.StoreOptions{})
-	testutil.NoError(t, secrets.SetWorkloadCertificate(id.CertPEM, id.KeyPEM))
+	testutil.NoError(t, secrets.SetWorkloadCert(id.CertPEM, id.KeyPEM))
 	testutil.NoError(t, secrets.SetTrustAnchors(authority().RootPEM))
 	labels := map[string]any{}
 	for name, value := range p.labels {

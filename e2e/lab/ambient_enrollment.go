@@ -47,8 +47,8 @@ const (
 // is a function that returns the identities that have opened tunnels to the
 // pod.
 type ztunnelRegistry struct {
-	mu                     sync.Mutex
-	listClientsFuncByPodIP map[string]func() ([]string, error)
+	mu            sync.Mutex
+	clientListers map[string]func() ([]string, error)
 }
 
 // A PodMeshDialer opens connections into the mesh on behalf of a pod.
@@ -136,16 +136,16 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.listClientsFuncByPodIP == nil {
-		z.listClientsFuncByPodIP = map[string]func() ([]string, error){}
+	if z.clientListers == nil {
+		z.clientListers = map[string]func() ([]string, error){}
 	}
-	z.listClientsFuncByPodIP[ip] = peers
+	z.clientListers[ip] = peers
 }
 
 func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	delete(z.listClientsFuncByPodIP, ip)
+	delete(z.clientListers, ip)
 }
 
 // hasZtunnel reports whether the pod at ip has a ztunnel, which means that it
@@ -153,14 +153,14 @@ func (z *ztunnelRegistry) remove(ip string) {
 func (z *ztunnelRegistry) hasZtunnel(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.listClientsFuncByPodIP[ip] != nil
+	return z.clientListers[ip] != nil
 }
 
 // PeerIdentities returns the distinct identities that have opened tunnels to
 // the pod at ip.
 func (l *Lab) PeerIdentities(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
-	peers := l.ztunnels.listClientsFuncByPodIP[ip]
+	peers := l.ztunnels.clientListers[ip]
 	l.ztunnels.mu.Unlock()
 	if peers == nil {
 		return nil, fmt.Errorf("no ztunnel serves %s", ip)

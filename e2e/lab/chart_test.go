@@ -57,7 +57,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	file := filepath.Join(stateDir, "chart.yaml")
 	for name, values := range all {
-		rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "lab", "shop", values)
+		rendered, err := chart.Render(ctx, charts.WaypointChartFS(), "lab", "shop", values)
 		if err != nil {
 			t.Fatalf("rendering %s: %v", name, err)
 		}

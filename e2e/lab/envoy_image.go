@@ -14,15 +14,15 @@ import (
 
 // Only the module gatewayapi has the dependencies of Istio's agent.
 var (
-	agentProgram = GoBinaryForTestImage{
+	agentProgram = GoBinary{
 		Name: "pilot-agent", GoPackagePath: "istio.io/istio/pilot/cmd/pilot-agent", ModuleDir: "gatewayapi",
 	}
-	stockProgram = GoBinaryForTestImage{Name: "stock", GoPackagePath: "./stock", ModuleDir: "gatewayapi"}
+	stockProgram = GoBinary{Name: "stock", GoPackagePath: "./stock", ModuleDir: "gatewayapi"}
 )
 
 // EnvoyPrograms returns the programs that [Main] must build for [EnvoyImage].
-func EnvoyPrograms() []GoBinaryForTestImage {
-	return []GoBinaryForTestImage{agentProgram, stockProgram}
+func EnvoyPrograms() []GoBinary {
+	return []GoBinary{agentProgram, stockProgram}
 }
 
 // EnvoyImage returns a substitute for Istio's proxy image. It contains Istio's
@@ -51,5 +51,5 @@ func EnvoyImage(ctx context.Context) (runner.Image, error) {
 	}
 	files["/var/lib/istio/envoy/envoy_bootstrap_tmpl.json"] = filepath.Join(strings.TrimSpace(string(istio)),
 		"tools/packaging/common/envoy_bootstrap.json")
-	return runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"}, HostFileByImagePath: files}, nil
+	return runner.Image{Entrypoint: []string{"/usr/local/bin/pilot-agent"}, HostFiles: files}, nil
 }

@@ -42,11 +42,11 @@ const envArtifactsDir = "GOWAYPOINT_LAB_ARTIFACTS"
 // Linux namespaces.
 const stateDir = "/run/lab"
 
-// A GoBinaryForTestImage is a Go executable that a test puts in its custom
-// container images. It is built in the test's module with the same flags as in
-// build.sh, so that it reuses Istio's packages from the build cache. It may
-// need the machine's C library; see [runner.SharedLibrariesNeededBy].
-type GoBinaryForTestImage struct {
+// A GoBinary is a Go executable that a test puts in its custom container
+// images. It is built in the test's module with the same flags as in build.sh,
+// so that it reuses Istio's packages from the build cache. It may need the
+// machine's C library; see [runner.SharedLibrariesNeededBy].
+type GoBinary struct {
 	Name          string // file name of the binary
 	GoPackagePath string
 	// ModuleDir, if set, is another module to build it in, relative to e2e.
@@ -55,13 +55,13 @@ type GoBinaryForTestImage struct {
 
 // Path returns the path of the built program. It is valid only in the tests
 // that [Main] runs.
-func (p GoBinaryForTestImage) Path() string { return filepath.Join(programsDir, p.Name) }
+func (p GoBinary) Path() string { return filepath.Join(programsDir, p.Name) }
 
 // Main builds the default programs and extraPrograms, runs the tests of m in
 // new Linux namespaces, and returns the exit code for TestMain. Without root,
 // Main prints a notice and runs no tests. It then returns 0, or 1 in CI
 // (CI=true).
-func Main(m interface{ Run() int }, extraPrograms ...GoBinaryForTestImage) int {
+func Main(m interface{ Run() int }, extraPrograms ...GoBinary) int {
 	if os.Getenv(envInsideNamespaces) != "" {
 		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "lab:", err)
@@ -86,7 +86,7 @@ func Main(m interface{ Run() int }, extraPrograms ...GoBinaryForTestImage) int {
 
 // runInNamespaces builds the default programs and extraPrograms, reruns the
 // test binary in new Linux namespaces, and returns its exit code.
-func runInNamespaces(extraPrograms []GoBinaryForTestImage) (code int, err error) {
+func runInNamespaces(extraPrograms []GoBinary) (code int, err error) {
 	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
 		return 0, err
@@ -123,7 +123,7 @@ func runInNamespaces(extraPrograms []GoBinaryForTestImage) (code int, err error)
 // buildPrograms builds the control plane, which is cached, and builds this
 // repository's programs into the directory programs. It returns the directory
 // of the control plane tools.
-func buildPrograms(programs string, extraPrograms []GoBinaryForTestImage) (tools string, err error) {
+func buildPrograms(programs string, extraPrograms []GoBinary) (tools string, err error) {
 	// The caller may be in another module.
 	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e")
 	find.Stderr = os.Stderr

@@ -84,7 +84,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata: {name: istio-revision-tag-prod, labels: {istio.io/tag: prod, istio.io/rev: `+s.revision+`}}
 `)
-	rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "tagged", testNamespace, `
+	rendered, err := chart.Render(ctx, charts.WaypointChartFS(), "tagged", testNamespace, `
 waypoints: [{name: tagged}]
 istio: {revision: `+s.revision+`, revisionTag: prod, namespace: `+s.istioNamespace+`}
 defaults: {image: {repository: gowaypoint.lab/waypoint, tag: test}}`)

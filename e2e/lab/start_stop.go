@@ -216,8 +216,8 @@ func (l *Lab) PodLog(namespace, name string) (string, error) {
 func defaultImages() map[string]runner.Image {
 	hello := func(version string) runner.Image {
 		return runner.Image{
-			HostFileByImagePath: map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
-			Entrypoint:          []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
+			HostFiles:  map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
+			Entrypoint: []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
 		}
 	}
 	agent := "/usr/local/bin/pilot-agent" // Istio expects this path
@@ -225,22 +225,22 @@ func defaultImages() map[string]runner.Image {
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
 		// These images are used in docs/getting-started/kubernetes.md.
 		"mccutchen/go-httpbin:2.18.3": {
-			HostFileByImagePath: hello("").HostFileByImagePath, Entrypoint: hello("").Entrypoint,
+			HostFiles: hello("").HostFiles, Entrypoint: hello("").Entrypoint,
 			Env: []string{"PORT=8080"},
 		},
 		"curlimages/curl:8.17.0": hello(""),
 		"gowaypoint/waypoint:0.1.0": {
-			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			HostFiles: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			// The guide must wait for the pod.
 			Entrypoint: []string{agent}, PullDuration: 2 * time.Second,
 		},
 		SlowWaypointImage: {
-			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint:          []string{agent}, PullDuration: 3 * time.Second,
+			HostFiles:  map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			Entrypoint: []string{agent}, PullDuration: 3 * time.Second,
 		},
 		WaypointImage: {
-			HostFileByImagePath: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint:          []string{agent},
+			HostFiles:  map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			Entrypoint: []string{agent},
 		},
 	}
 }

@@ -59,7 +59,7 @@ func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox),
+		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.directDialer(sandbox),
 	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {
@@ -84,15 +84,14 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.newDialFuncThatBypassesZtunnel(sandbox),
+		Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.directDialer(sandbox),
 	}
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 
-// newDialFuncThatBypassesZtunnel returns a dial function whose connections
-// leave the pod without being redirected. It translates a service address to an
-// endpoint address.
-func (l *Lab) newDialFuncThatBypassesZtunnel(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
+// directDialer returns a dial function whose connections leave the pod without
+// being redirected. It translates a service address to an endpoint address.
+func (l *Lab) directDialer(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		to, err := netip.ParseAddrPort(address)
 		if err == nil {

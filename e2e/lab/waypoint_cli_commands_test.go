@@ -63,7 +63,7 @@ func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersNamespaceYAML)
 	s.applyManifests(ctx, t, manifests+"---"+viewerRBACYAML)
 	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace store --wait=false") })
-	rendered, err := chart.RenderHelmChart(ctx, charts.WaypointChartFS(), "waypoint", "store",
+	rendered, err := chart.Render(ctx, charts.WaypointChartFS(), "waypoint", "store",
 		"defaults: {replicas: 2, image: {repository: gowaypoint.lab/waypoint, tag: slow}}")
 	if err != nil {
 		t.Fatal(err)

@@ -107,7 +107,7 @@ extensionProviders:
 	foreignIdentity, err := ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
 	withCertificate := identity.NewStore(identity.StoreOptions{})
-	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM,
+	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCert(foreignIdentity.CertPEM,
 		foreignIdentity.KeyPEM), withCertificate.SetTrustAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 	pods := map[string]*waypoint.Server{"main": m.Waypoint}

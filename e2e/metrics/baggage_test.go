@@ -44,7 +44,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 			t.Errorf("%s has heard %q, want %q", pod, got, waypoint)
 		}
 	}
-	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
+	for _, e := range m.Waypoint.ConfigReport().UnsupportedFields {
 		if e.Class.String() != "inert" && e.Class.String() != "honoured" &&
 			(strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
 			t.Errorf("%s has class %v, want it supported: %s", e.Path, e.Class, e.Reason)
@@ -77,7 +77,7 @@ spec:
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf(`got status %d, TLS for %q, want 200 and "app.example"`, resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
-	for _, r := range m.Waypoint.UnsupportedConfigReport().FailClosedResources {
+	for _, r := range m.Waypoint.ConfigReport().FailClosedResources {
 		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 }

@@ -74,11 +74,11 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 		return nil
 	}
 	for _, change := range manifestsAppliedDuringTraffic {
-		compiled := m.Waypoint.UnsupportedConfigReport()
+		compiled := m.Waypoint.ConfigReport()
 		m.Istiod.Apply(change)
 		fake.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
 			request()
-			if m.Waypoint.UnsupportedConfigReport() == compiled {
+			if m.Waypoint.ConfigReport() == compiled {
 				return fmt.Errorf("it is not")
 			}
 			return nil

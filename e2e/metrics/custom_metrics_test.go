@@ -49,7 +49,7 @@ func TestCustomMetricDefinitionIsExported(t *testing.T) {
 		}
 		return nil
 	})
-	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
+	for _, e := range m.Waypoint.ConfigReport().UnsupportedFields {
 		if strings.HasPrefix(e.Path, "stats.") { // the stats filter's protobuf messages
 			t.Errorf("%s is unexpectedly reported as unsupported: %s", e.Path, e.Reason)
 		}

@@ -152,7 +152,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 // produce for the chart's pod: one for each port of each container.
 func discoveredTargets(t *testing.T) *targetgroup.Group {
 	t.Helper()
-	rendered, err := chart.RenderHelmChart(t.Context(), charts.WaypointChartFS(), "waypoint", "default", "")
+	rendered, err := chart.Render(t.Context(), charts.WaypointChartFS(), "waypoint", "default", "")
 	testutil.NoError(t, err)
 	objects, err := chart.Decode(rendered.Manifests)
 	testutil.NoError(t, err)

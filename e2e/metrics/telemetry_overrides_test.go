@@ -193,7 +193,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	}
 
 	t.Run("TCP", func(t *testing.T) { testTCPOverrides(t, m) })
-	for _, e := range m.Waypoint.UnsupportedConfigReport().UnsupportedFields {
+	for _, e := range m.Waypoint.ConfigReport().UnsupportedFields {
 		if strings.Contains(e.Path, "stats.PluginConfig") {
 			t.Errorf("%s is unexpectedly reported as unsupported: %s", e.Path, e.Reason)
 		}

@@ -128,7 +128,7 @@ func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.
 		addRoute(c.name, nil, nil)
 	}
 
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})

@@ -84,7 +84,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 			},
 		},
 	}}})
-	w.exchangeEnv = &exchange.HTTPProxy{
+	w.exchangeEnv = &exchange.Proxy{
 		Clusters: clusters, Logger: slog.New(slog.DiscardHandler),
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
@@ -100,19 +100,19 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 // endpoint.
 type testWaypoint struct {
 	compiledFilterChain *compiled.Chain
-	exchangeEnv         *exchange.HTTPProxy
+	exchangeEnv         *exchange.Proxy
 	endpointServer      *http.Server
 	goroutines          sync.WaitGroup
 }
 
 // ChainForNewRequest returns the filter chain for a new request, which is
 // always the test waypoint's only chain. It implements
-// [exchange.FilterChainResolver].
+// [exchange.ChainResolver].
 func (w *testWaypoint) ChainForNewRequest() *compiled.Chain { return w.compiledFilterChain }
 
-// RecheckFilterChain implements [exchange.FilterChainResolver]. It returns the
-// test waypoint's only filter chain, which never changes.
-func (w *testWaypoint) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+// RecheckChain implements [exchange.ChainResolver]. It returns the test
+// waypoint's only filter chain, which never changes.
+func (w *testWaypoint) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	return w.compiledFilterChain, recheck.Decision{}
 }
 
@@ -153,7 +153,7 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	if from == "" {
 		from = Client
 	}
-	info.FilterState.Set(filter.PeerPrincipalKey, from, filter.NotSharedWithUpstream)
+	info.FilterState.Set(filter.PeerPrincipalKey, from, filter.NotShared)
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
 		_ = w.exchangeEnv.ServeConn(&exchange.DownstreamConn{

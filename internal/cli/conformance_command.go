@@ -87,7 +87,7 @@ test could not be completed.`,
 		"permit any request; those that the policies allow will reach your "+
 			"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
-	p.IntVar(&f.MaxRequestsPerService, "limit", conformance.DefaultRequestsPerService,
+	p.IntVar(&f.MaxRequests, "limit", conformance.DefaultRequestsPerService,
 		"maximum number of requests per Service")
 	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultRequestsPerSecond, "requests per second")
 	p.StringVar(&f.OnlyRequestID, "only", "", "send only the request with this ID")
@@ -188,10 +188,10 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	switch {
 	case err != nil:
 		return err
-	case conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch) > 0:
+	case conformance.Count(results, conformance.OutcomeMismatch) > 0:
 		return silentExitError(1)
-	case conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected) == 0,
-		conformance.CountResultsWithOutcome(results, conformance.OutcomeFailed) > 0:
+	case conformance.Count(results, conformance.OutcomeAsExpected) == 0,
+		conformance.Count(results, conformance.OutcomeFailed) > 0:
 		return silentExitError(2)
 	}
 	return nil
@@ -309,7 +309,7 @@ names start with "` + conformance.GeneratedResourceNamePrefix + `".`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			gateway := cmp.Or(strings.Join(args, ""), "waypoint")
 			cluster.resolveNamespace(cmd, gateway)
-			manifests := conformance.GenerateTestPoliciesAndServices(namespace, gateway)
+			manifests := conformance.GenerateManifests(namespace, gateway)
 			if output != "json" {
 				_, err := fmt.Fprint(cmd.OutOrStdout(), manifests)
 				return err

@@ -35,16 +35,15 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 				return err
 			}
 			defer func() { _ = listener.Close() }()
-			return f.connectToWaypointPodsAndRun(c, args,
-				func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-					server := &http.Server{
-						Handler: admin.NewMultiReplicaUIHandler(set), ReadHeaderTimeout: 10 * time.Second,
-					}
-					defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-					fmt.Fprintf(c.OutOrStdout(), "Waypoint %s: %s\nDashboard: http://%s/\nPress Ctrl+C to stop.\n",
-						set.WaypointName(), set.MergedTopSnapshot(ctx).QueriedReplicas, listener.Addr())
-					return server.Serve(listener)
-				})
+			return f.withPods(c, args, func(ctx context.Context, set *replicas.Tracker) error {
+				server := &http.Server{
+					Handler: admin.NewMultiReplicaUIHandler(set), ReadHeaderTimeout: 10 * time.Second,
+				}
+				defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+				fmt.Fprintf(c.OutOrStdout(), "Waypoint %s: %s\nDashboard: http://%s/\nPress Ctrl+C to stop.\n",
+					set.WaypointName(), set.MergedTopSnapshot(ctx).QueriedReplicas, listener.Addr())
+				return server.Serve(listener)
+			})
 		},
 	}
 	f.register(c)

@@ -22,8 +22,8 @@ func normalizeDemoAddresses(o *demo.Options) (err error) {
 			return fmt.Errorf("--listen: %w", err)
 		}
 	}
-	for name, address := range o.BackendAddrByService {
-		if o.BackendAddrByService[name], err = parseHostPort(address, 0); err != nil {
+	for name, address := range o.Backends {
+		if o.Backends[name], err = parseHostPort(address, 0); err != nil {
 			return fmt.Errorf("--backend %s: %w", name, err)
 		}
 	}
@@ -112,7 +112,7 @@ the complete mesh.`,
 	c.Flags().StringVarP(&o.Namespace, "namespace", "n", "",
 		`namespace of the objects that specify none, as in kubectl apply (default "default")`)
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
-	c.Flags().StringToStringVar(&o.BackendAddrByService, "backend", nil,
+	c.Flags().StringToStringVar(&o.Backends, "backend", nil,
 		"use your own local server as a Service's backend, such "+
 			"as cart=localhost:3000")
 	c.Flags().BoolVar(&o.GenerateTraffic, "traffic", false,

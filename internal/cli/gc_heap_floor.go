@@ -7,34 +7,32 @@ import (
 	"runtime/metrics"
 )
 
-// minHeapBytesBeforeGC is the size that the heap may grow to before garbage is
-// collected.
+// floorBytes is the size that the heap may grow to before garbage is collected.
 //
 // By default, Go collects when the heap has doubled. A waypoint's live heap is
 // about 8 MB, so under load there would be about a dozen collections per
 // second, which cost a tenth of the time of a gRPC call. A floor of 32 MiB cuts
 // the number of collections to a quarter, and the process uses up to 20 MB more
 // while it is busy. For larger heaps, Go's default is appropriate.
-const minHeapBytesBeforeGC = 32 << 20
+const floorBytes = 32 << 20
 
-// delayGCUntilMinHeapSize keeps the garbage collector from running while the
-// heap is smaller than minHeapBytesBeforeGC. The Go runtime has no such
-// setting, so the GC percentage (GOGC) is recomputed after each garbage
-// collection instead. If GOGC is set in the environment,
-// delayGCUntilMinHeapSize does nothing.
+// setHeapFloor keeps the garbage collector from running while the heap is
+// smaller than floorBytes. The Go runtime has no such setting, so the GC
+// percentage (GOGC) is recomputed after each garbage collection instead. If
+// GOGC is set in the environment, setHeapFloor does nothing.
 //
 // The runtime's memory limit still applies. Near that limit, the runtime
 // collects garbage earlier than the percentage requires.
-func delayGCUntilMinHeapSize() {
+func setHeapFloor() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	floor := uint64(minHeapBytesBeforeGC)
+	floor := uint64(floorBytes)
 	if limit := debug.SetMemoryLimit(-1); limit > 0 {
 		// In a small container, leave most of the memory for live objects.
 		floor = min(floor, uint64(limit)/4)
 	}
-	f := &gcTuner{minHeapBytesBeforeGC: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
+	f := &gcTuner{floorBytes: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
 	}}
 	f.adjustGCPercent()
@@ -42,9 +40,9 @@ func delayGCUntilMinHeapSize() {
 }
 
 type gcTuner struct {
-	minHeapBytesBeforeGC uint64
-	gcPercent            int
-	runtimeMetrics       []metrics.Sample
+	floorBytes     uint64
+	gcPercent      int
+	runtimeMetrics []metrics.Sample
 }
 
 const (
@@ -68,7 +66,7 @@ func (f *gcTuner) adjustAfterEachGC() {
 // It must not be called concurrently.
 func (f *gcTuner) adjustGCPercent() {
 	metrics.Read(f.runtimeMetrics)
-	percent := gcPercentForMinHeap(f.minHeapBytesBeforeGC, f.runtimeMetrics[0].Value.Uint64(),
+	percent := gcPercentForMinHeap(f.floorBytes, f.runtimeMetrics[0].Value.Uint64(),
 		f.runtimeMetrics[1].Value.Uint64()+f.runtimeMetrics[2].Value.Uint64())
 	// SetGCPercent stops the world for some microseconds, so skip changes of
 	// 10% or less.

@@ -93,7 +93,7 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	memory := &containerMemoryLimitTracker{readLimit: memlimit.FromCgroup, log: log}
 	memory.setInitialGCLimit()
-	delayGCUntilMinHeapSize()
+	setHeapFloor()
 
 	store := identity.NewStore(identity.StoreOptions{
 		RootDir: b.RootDir, Log: log, FileReloadDebounce: b.CertFileDebounce,
@@ -232,7 +232,7 @@ func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	}
 	if d.TokenFile != "" {
 		c.Token = func() (string, error) {
-			t, err := os.ReadFile(joinWithRootIfRelative(b.RootDir, d.TokenFile))
+			t, err := os.ReadFile(resolvePath(b.RootDir, d.TokenFile))
 			if d.TokenOptional && errors.Is(err, fs.ErrNotExist) {
 				return "", xdsclient.ErrNoToken
 			}
@@ -255,11 +255,11 @@ func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	}
 	if file == "" {
 		file = istiodRootCertPath
-		if _, err := os.Stat(joinWithRootIfRelative(root, mountedRootCertPath)); err == nil {
+		if _, err := os.Stat(resolvePath(root, mountedRootCertPath)); err == nil {
 			file = mountedRootCertPath
 		}
 	}
-	pem, err := os.ReadFile(joinWithRootIfRelative(root, file))
+	pem, err := os.ReadFile(resolvePath(root, file))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read istiod's root certificate: %w", err)
 	}
@@ -270,7 +270,7 @@ func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func joinWithRootIfRelative(root, file string) string {
+func resolvePath(root, file string) string {
 	if filepath.IsAbs(file) {
 		return file
 	}

@@ -76,7 +76,7 @@ type planResult struct {
 // allowed, it lists the changes and returns an error instead, unless --force is
 // set.
 func (f *rolloutFlags) runSteps(
-	c *cobra.Command, state *rollout.NamespaceSnapshot, waypoint string, steps []rollout.KubectlStep, notes ...string,
+	c *cobra.Command, state *rollout.Snapshot, waypoint string, steps []rollout.KubectlStep, notes ...string,
 ) (err error) {
 	out, log, k := c.OutOrStdout(), c.ErrOrStderr(), f.cluster.kubectlCommand()
 	result := planResult{Effects: state.Effects(k, waypoint, steps), Notes: notes, Commands: []string{}}
@@ -121,11 +121,9 @@ func (f *rolloutFlags) runSteps(
 	return err
 }
 
-// fetchNamespaceSnapshot reads the namespace of the named waypoint. An empty
-// revision selects the istiod that serves the namespace's waypoints.
-func (f *rolloutFlags) fetchNamespaceSnapshot(
-	ctx context.Context, gateway, revision string,
-) (*rollout.NamespaceSnapshot, error) {
+// fetchSnapshot reads the namespace of the named waypoint. An empty revision
+// selects the istiod that serves the namespace's waypoints.
+func (f *rolloutFlags) fetchSnapshot(ctx context.Context, gateway, revision string) (*rollout.Snapshot, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
 	}
@@ -156,7 +154,7 @@ If requests fail because of the move, it restores the labels.` + planHelp,
   waypoint status cart-waypoint -n shop`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if o.WorkloadServiceAccount == "" {
+			if o.ServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the pods that will use the " +
 					"waypoint")}
 			}
@@ -168,7 +166,7 @@ If requests fail because of the move, it restores the labels.` + planHelp,
 			if o.TrafficPercent, err = parsePercent(canary); err != nil {
 				return usageError{err}
 			}
-			state, err := f.fetchNamespaceSnapshot(c.Context(), o.GatewayName(), o.IstiodRevision)
+			state, err := f.fetchSnapshot(c.Context(), o.GatewayName(), o.IstiodRevision)
 			if err != nil {
 				return err
 			}
@@ -179,7 +177,7 @@ If requests fail because of the move, it restores the labels.` + planHelp,
 			return f.runSteps(c, state, o.GatewayName(), steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "",
+	c.Flags().StringVar(&o.ServiceAccount, "service-account", "",
 		"service account whose pods will use the waypoint (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
@@ -213,10 +211,10 @@ If requests fail because of the move, the command restores the labels.` + planHe
 			if o.TrafficPercent, err = parsePercent(args[0]); err != nil {
 				return usageError{err}
 			}
-			if o.WorkloadServiceAccount == "" {
+			if o.ServiceAccount == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
-			state, err := f.fetchNamespaceSnapshot(c.Context(), o.GatewayName(), "")
+			state, err := f.fetchSnapshot(c.Context(), o.GatewayName(), "")
 			if err != nil {
 				return err
 			}
@@ -227,7 +225,7 @@ If requests fail because of the move, the command restores the labels.` + planHe
 			return f.runSteps(c, state, o.GatewayName(), steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.WorkloadServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
+	c.Flags().StringVar(&o.ServiceAccount, "service-account", "", "service account whose traffic is shifted (required)")
 	c.Flags().StringVar(&o.WaypointName, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	return f.registerForMove(c)
 }
@@ -253,7 +251,7 @@ another waypoint before "waypoint apply" return to it.` + planHelp,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			state, err := f.fetchNamespaceSnapshot(c.Context(), args[0], "")
+			state, err := f.fetchSnapshot(c.Context(), args[0], "")
 			if err != nil {
 				return err
 			}

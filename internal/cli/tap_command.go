@@ -87,21 +87,20 @@ func (o *tapOptions) run(cmd *cobra.Command, args []string) error {
 		}
 		return o.printRecent(cmd, recent)
 	}
-	return o.target.connectToWaypointPodsAndRun(cmd, args,
-		func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-			if o.last == 0 {
-				return set.Tap(ctx, o.query(), tapPrinter(cmd.OutOrStdout(), o.raw),
-					func(coverage *admin.ReplicaQuerySummary) {
-						fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
-					})
-			}
-			recent, err := set.Recent(ctx, o.query(), o.last)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "Waypoint %s: %s\n", set.WaypointName(), recent.Replicas)
-			return o.printRecent(cmd, recent)
-		})
+	return o.target.withPods(cmd, args, func(ctx context.Context, set *replicas.Tracker) error {
+		if o.last == 0 {
+			return set.Tap(ctx, o.query(), tapPrinter(cmd.OutOrStdout(), o.raw),
+				func(coverage *admin.ReplicaSummary) {
+					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.WaypointName(), coverage)
+				})
+		}
+		recent, err := set.Recent(ctx, o.query(), o.last)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "Waypoint %s: %s\n", set.WaypointName(), recent.Replicas)
+		return o.printRecent(cmd, recent)
+	})
 }
 
 // query returns the parameters for /tap or /recent.

@@ -49,14 +49,13 @@ client is watching, so the first figures appear after one interval.
 				return err
 			}
 			if base != "" {
-				return o.run(cmd.Context(), cmd.OutOrStdout(), newStatsSamplerForAdminURL(base))
+				return o.run(cmd.Context(), cmd.OutOrStdout(), adminSampler(base))
 			}
-			return target.connectToWaypointPodsAndRun(cmd, args,
-				func(ctx context.Context, set *replicas.WaypointPodTracker) error {
-					return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopEndpointResponse, error) {
-						return set.MergedTopSnapshot(ctx), nil
-					})
+			return target.withPods(cmd, args, func(ctx context.Context, set *replicas.Tracker) error {
+				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopResponse, error) {
+					return set.MergedTopSnapshot(ctx), nil
 				})
+			})
 		},
 	}
 	target.registerIncludingAdminAddress(c)
@@ -69,7 +68,7 @@ client is watching, so the first figures appear after one interval.
 }
 
 // A trafficSampler returns a waypoint's current cumulative traffic statistics.
-type trafficSampler func(context.Context) (*admin.TopEndpointResponse, error)
+type trafficSampler func(context.Context) (*admin.TopResponse, error)
 
 // run implements "waypoint top". After each refresh interval, it prints the
 // waypoint's traffic statistics for that interval to out, until ctx is
@@ -137,10 +136,10 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// newStatsSamplerForAdminURL returns a trafficSampler that reads the statistics
-// from the admin port whose URL is base.
-func newStatsSamplerForAdminURL(base string) trafficSampler {
-	return func(ctx context.Context) (*admin.TopEndpointResponse, error) {
+// adminSampler returns a trafficSampler that reads the statistics from the
+// admin port whose URL is base.
+func adminSampler(base string) trafficSampler {
+	return func(ctx context.Context) (*admin.TopResponse, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError
 		if errors.As(err, &status) {
@@ -149,7 +148,7 @@ func newStatsSamplerForAdminURL(base string) trafficSampler {
 		} else if err != nil {
 			return nil, adminUnreachableError(err)
 		}
-		var t admin.TopEndpointResponse
+		var t admin.TopResponse
 		if json.Unmarshal(body, &t) != nil || t.TakenAt.IsZero() {
 			return nil, fmt.Errorf("%s is not the admin port of a waypoint", base)
 		}

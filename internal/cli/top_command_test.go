@@ -128,7 +128,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 	}))
 	defer s.Close()
 	o := topOptions{refreshInterval: time.Hour, printOnce: true, keepaliveInterval: 50 * time.Millisecond}
-	if err := o.run(ctx, io.Discard, newStatsSamplerForAdminURL(s.URL)); err != nil {
+	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
 		t.Fatal(err)
 	}
 	if n := samples.Load(); n < 4 {

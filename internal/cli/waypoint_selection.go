@@ -78,11 +78,11 @@ func isListening(address string) bool {
 	return err == nil
 }
 
-// connectToWaypointPodsAndRun connects to the replicas of the selected
-// waypoint, calls action with them, and then disconnects. An interrupt or a
-// closed output pipe is not an error.
-func (f *waypointSelectionFlags) connectToWaypointPodsAndRun(
-	c *cobra.Command, args []string, action func(context.Context, *replicas.WaypointPodTracker) error,
+// withPods connects to the replicas of the selected waypoint, calls action with
+// them, and then disconnects. An interrupt or a closed output pipe is not an
+// error.
+func (f *waypointSelectionFlags) withPods(
+	c *cobra.Command, args []string, action func(context.Context, *replicas.Tracker) error,
 ) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
 	// stopped its kubectl processes.

@@ -38,7 +38,7 @@ func (s *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 	if err := s.publishMesh(mesh); err != nil {
 		return err
 	}
-	return s.waitUntilConfigActive(ctx)
+	return s.awaitConfig(ctx)
 }
 
 // configActivationTimeout is the longest time to wait for the waypoint to
@@ -46,9 +46,9 @@ func (s *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 // takes only milliseconds.
 const configActivationTimeout = 300 * time.Millisecond
 
-// waitUntilConfigActive waits until the waypoint has received all of the
-// control plane's resources, and then until it has compiled them.
-func (s *runningDemo) waitUntilConfigActive(ctx context.Context) error {
+// awaitConfig waits until the waypoint has received all of the control plane's
+// resources, and then until it has compiled them.
+func (s *runningDemo) awaitConfig(ctx context.Context) error {
 	for {
 		missing, err := s.unackedXDSResource()
 		if err != nil {
@@ -78,7 +78,7 @@ func (s *runningDemo) waitUntilConfigActive(ctx context.Context) error {
 // pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
 // demo would otherwise run without the filter and without any message.
 func (s *runningDemo) warnAboutPlugins() {
-	report := s.waypointServer.UnsupportedConfigReport()
+	report := s.waypointServer.ConfigReport()
 	var texts []string
 	for _, note := range report.Notes {
 		texts = append(texts, note.Text)

@@ -19,12 +19,12 @@ import (
 // half-close.
 type clientTunnel struct {
 	net.Conn
-	requestBeingForwarded atomic.Pointer[http.Request] // in flight, or nil
+	current atomic.Pointer[http.Request] // in flight, or nil
 }
 
 // Close implements [net.Conn].
 func (t *clientTunnel) Close() error {
-	if r := t.requestBeingForwarded.Load(); r != nil && r.Context().Err() != nil {
+	if r := t.current.Load(); r != nil && r.Context().Err() != nil {
 		_ = t.SetDeadline(time.Unix(1, 0)) // an expired deadline resets a tunnel
 	}
 	return t.Conn.Close()
@@ -41,13 +41,13 @@ func newContextForTunneledRequest(r *http.Request) (ctx context.Context, done fu
 			conn = c.NetConn()
 		}
 		if t, ok := conn.(*clientTunnel); ok {
-			t.requestBeingForwarded.Store(r)
+			t.current.Store(r)
 			current.Store(t)
 		}
 	}}
 	return httptrace.WithClientTrace(r.Context(), trace), func() {
 		if t := current.Load(); t != nil {
-			t.requestBeingForwarded.CompareAndSwap(r, nil)
+			t.current.CompareAndSwap(r, nil)
 		}
 	}
 }

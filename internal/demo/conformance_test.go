@@ -165,8 +165,8 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 				t.Fatal(err)
 			}
 			results := s.runConformance(t, plan, 50) // /tap reports at most 100 per second
-			agree, differ := conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected),
-				conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch)
+			agree, differ := conformance.Count(results, conformance.OutcomeAsExpected),
+				conformance.Count(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
 				t.Errorf("results = %+v, want matches, no failures, and mismatches only with an injected fault",
 					results)
@@ -198,10 +198,10 @@ func TestConformanceFindsFaults(t *testing.T) {
 			if err := conformance.WriteText(&report, plan, results); err != nil {
 				t.Fatal(err)
 			}
-			differ := conformance.CountResultsWithOutcome(results, conformance.OutcomeMismatch)
+			differ := conformance.Count(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") ||
-				conformance.CountResultsWithOutcome(results, conformance.OutcomeFailed) > 0 ||
-				differ+conformance.CountResultsWithOutcome(results, conformance.OutcomeAsExpected) < 100 {
+				conformance.Count(results, conformance.OutcomeFailed) > 0 ||
+				differ+conformance.Count(results, conformance.OutcomeAsExpected) < 100 {
 				t.Errorf("want at least 100 results, no failures, and mismatches only with an injected fault; got:\n%v",
 					report.String())
 			}

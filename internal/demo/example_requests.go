@@ -76,7 +76,7 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	path := a.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
 	if found, err := witness.Generate(a.mesh.Policies,
-		witness.Options{MeshAndProtocolSettings: *a.mesh.Target(a.service),
+		witness.Options{Settings: *a.mesh.Target(a.service),
 			RequestTemplate: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}

@@ -107,7 +107,7 @@ spec:
 			}))
 			t.Cleanup(backend.Close)
 			o := testOptions(&bytes.Buffer{})
-			o.BackendAddrByService = map[string]string{"helloworld": backend.Listener.Addr().String()}
+			o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
 			s, _ := startWithManifests(t, o, map[string]string{"route.yaml": manifest})
 			if status, _ := sendRequest(t, s, "GET", "/", nil); status != 502 || attempts.Load() != 4 {
 				t.Errorf("status %d after %d attempts, want 502 after 4", status, attempts.Load())

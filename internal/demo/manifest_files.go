@@ -49,8 +49,8 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 // the files of the subdirectories that are safe to ignore. It returns the
 // remaining files, and notes for the user about the ignored subdirectories.
 func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifests.File, []string, error) {
-	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory == "" }) ||
-		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.TopLevelSubdirectory != "" }) {
+	if !slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdir == "" }) ||
+		!slices.ContainsFunc(userFiles, func(f manifests.File) bool { return f.Subdir != "" }) {
 		return userFiles, nil, nil
 	}
 	load := func(userFiles []manifests.File) (*manifests.Mesh, error) {
@@ -60,10 +60,10 @@ func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifest
 	mesh, loadErr := load(userFiles)
 	cause := loadErr
 	if cause == nil {
-		if mesh.FirstDuplicateResourceName == "" {
+		if mesh.FirstDuplicate == "" {
 			return userFiles, nil, nil
 		}
-		cause = fmt.Errorf("%s is defined more than once", mesh.FirstDuplicateResourceName)
+		cause = fmt.Errorf("%s is defined more than once", mesh.FirstDuplicate)
 	}
 	// An error can hide others, so dropping only the subdirectories that are
 	// known to be faulty may not be enough.
@@ -112,15 +112,15 @@ func readManifestPaths(paths []string, stdin []byte) (all []manifests.File, err 
 				name = filepath.Join(root, f.Name)
 			}
 			if first, _, ok := strings.Cut(f.Name, string(filepath.Separator)); ok {
-				f.TopLevelSubdirectory = filepath.Join(root, first)
+				f.Subdir = filepath.Join(root, first)
 			}
 			absolute, err := filepath.Abs(name)
 			if err != nil {
 				return nil, err
 			}
 			if at, ok := positions[absolute]; ok {
-				if f.TopLevelSubdirectory == "" {
-					all[at].TopLevelSubdirectory = "" // the user named it, so it is never dropped
+				if f.Subdir == "" {
+					all[at].Subdir = "" // the user named it, so it is never dropped
 				}
 				continue
 			}

@@ -131,7 +131,7 @@ func TestRequestsReachUserProvidedBackend(t *testing.T) {
 	}))
 	defer mine.Close()
 	o := testOptions(&bytes.Buffer{})
-	o.BackendAddrByService = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
+	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
 	s, _ := startWithManifests(t, o, map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service

@@ -36,7 +36,7 @@ func TestScenarioReportsUnexpectedResponses(t *testing.T) {
 		requestExpectingDenial("GET"), requestExpectingAllow("POST"), requestExpectingBackendVersion("v9"),
 		requestExpectingDenial("POST"),
 	}
-	wrong[3].wantResponseCodeDetails = "rbac_access_denied_matched_policy[another]"
+	wrong[3].wantDetails = "rbac_access_denied_matched_policy[another]"
 	var out bytes.Buffer
 	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", requests: wrong}})
 	if !errors.Is(err, ErrUnexpectedResponse) {

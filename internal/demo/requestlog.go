@@ -56,10 +56,10 @@ type requestLog struct {
 	quit          chan struct{}
 	done          chan struct{}
 
-	mu                        sync.Mutex
-	requestsAwaitingLogEntry  map[string]*loggedRequest
-	logEntriesAwaitingRequest map[string]accessLogEntry
-	watchers                  map[chan *loggedRequest]bool // receivers of completed records
+	mu              sync.Mutex
+	pendingRequests map[string]*loggedRequest
+	pendingEntries  map[string]accessLogEntry
+	watchers        map[chan *loggedRequest]bool // receivers of completed records
 }
 
 // logPollInterval is how often the access log is checked for new entries. The
@@ -72,7 +72,7 @@ func newRequestLog(path string) (*requestLog, error) {
 		return nil, err
 	}
 	l := &requestLog{accessLogFile: f, quit: make(chan struct{}), done: make(chan struct{}),
-		requestsAwaitingLogEntry: map[string]*loggedRequest{}, logEntriesAwaitingRequest: map[string]accessLogEntry{},
+		pendingRequests: map[string]*loggedRequest{}, pendingEntries: map[string]accessLogEntry{},
 		watchers: map[chan *loggedRequest]bool{}}
 	go l.tailAccessLog()
 	return l, nil
@@ -126,16 +126,16 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(e.RequestID)
-	if x := l.requestsAwaitingLogEntry[key]; x != nil {
-		delete(l.requestsAwaitingLogEntry, key)
+	if x := l.pendingRequests[key]; x != nil {
+		delete(l.pendingRequests, key)
 		x.logEntry = e
 		l.notifyWatchers(x)
 		return
 	}
-	if len(l.logEntriesAwaitingRequest) > 1000 { // drop entries that no request claimed
-		clear(l.logEntriesAwaitingRequest)
+	if len(l.pendingEntries) > 1000 { // drop entries that no request claimed
+		clear(l.pendingEntries)
 	}
-	l.logEntriesAwaitingRequest[key] = e
+	l.pendingEntries[key] = e
 }
 
 // addRequest records a request as the client saw it. The record is sent to the
@@ -145,8 +145,8 @@ func (l *requestLog) addRequest(x *loggedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(x.requestID)
-	if e, ok := l.logEntriesAwaitingRequest[key]; ok {
-		delete(l.logEntriesAwaitingRequest, key)
+	if e, ok := l.pendingEntries[key]; ok {
+		delete(l.pendingEntries, key)
 		x.logEntry = e
 		l.notifyWatchers(x)
 		return
@@ -155,7 +155,7 @@ func (l *requestLog) addRequest(x *loggedRequest) {
 		l.notifyWatchers(x) // it may never have reached the waypoint
 		return
 	}
-	l.requestsAwaitingLogEntry[key] = x
+	l.pendingRequests[key] = x
 }
 
 func (l *requestLog) notifyWatchers(x *loggedRequest) {

@@ -143,8 +143,8 @@ func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedReques
 		}
 		req.Header.Set("X-Request-Id", id)
 		req.Header.Set(serviceSelectionHeader, "helloworld:5000")
-		if r.clientServiceAccount != "" {
-			req.Header.Set(clientSelectionHeader, r.clientServiceAccount)
+		if r.account != "" {
+			req.Header.Set(clientSelectionHeader, r.account)
 		}
 		for name, v := range r.header {
 			req.Header.Set(name, v)
@@ -162,8 +162,7 @@ func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedReques
 		if loc := resp.Header.Get("Location"); loc != "" {
 			r.body = "Location: " + loc
 		}
-		if !r.responseDependsOnLoadBalancing || strings.Contains(r.body, r.wantBody) ||
-			r.status != r.wantStatus || try == 50 {
+		if !r.balanced || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
 			return nil
 		}
 	}
@@ -198,8 +197,8 @@ func (r *scriptedRequestResult) compareWithExpected() {
 		r.mismatch = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
 	case r.method != http.MethodHead && !strings.Contains(r.body, r.wantBody):
 		r.mismatch = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
-	case r.responseCodeDetails != r.wantResponseCodeDetails:
-		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.responseCodeDetails, r.wantResponseCodeDetails)
+	case r.responseCodeDetails != r.wantDetails:
+		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.responseCodeDetails, r.wantDetails)
 	}
 }
 
@@ -220,7 +219,7 @@ func printScriptedRequestResults(out io.Writer, results []*scriptedRequestResult
 		if r.mismatch != "" {
 			outcome = "UNEXPECTED: " + r.mismatch
 		}
-		clientName := r.clientServiceAccount
+		clientName := r.account
 		if clientName == "" {
 			clientName = defaultClientAccount
 		}

@@ -16,16 +16,16 @@ type scenarioStep struct {
 // documentation of AuthorizationPolicy and HTTPRoute, not from the waypoint's
 // behavior.
 type scriptedRequest struct {
-	method, path         string
-	clientServiceAccount string // service account; empty means curl
-	header               map[string]string
+	method, path string
+	account      string // service account; empty means curl
+	header       map[string]string
 
 	wantStatus int
 	wantBody   string
-	// responseDependsOnLoadBalancing is true if wantBody is only one of several
-	// responses that load balancing can produce.
-	responseDependsOnLoadBalancing bool
-	wantResponseCodeDetails        string
+	// balanced is true if wantBody is only one of several responses that load
+	// balancing can produce.
+	balanced    bool
+	wantDetails string
 }
 
 const (
@@ -37,27 +37,27 @@ const (
 func requestExpectingBackendVersion(version string) scriptedRequest {
 	return scriptedRequest{
 		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version,
-		responseDependsOnLoadBalancing: true,
-		wantResponseCodeDetails:        viaUpstreamDetails,
+		balanced:    true,
+		wantDetails: viaUpstreamDetails,
 	}
 }
 
 func requestExpectingDenial(method string) scriptedRequest {
 	return scriptedRequest{
 		method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody,
-		wantResponseCodeDetails: noAllowMatchDetails,
+		wantDetails: noAllowMatchDetails,
 	}
 }
 
 func requestExpectingAllow(method string) scriptedRequest {
 	return scriptedRequest{
 		method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v",
-		wantResponseCodeDetails: viaUpstreamDetails,
+		wantDetails: viaUpstreamDetails,
 	}
 }
 
 func withClientServiceAccount(account string, p scriptedRequest) scriptedRequest {
-	p.clientServiceAccount = account
+	p.account = account
 	return p
 }
 
@@ -82,40 +82,40 @@ var scriptedDemoSteps = []scenarioStep{
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"),
 			{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantResponseCodeDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantResponseCodeDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{
-				method: "GET", path: "/internal/x", clientServiceAccount: "admin", wantStatus: 200,
-				wantBody:                "GET /internal/x",
-				wantResponseCodeDetails: viaUpstreamDetails,
+				method: "GET", path: "/internal/x", account: "admin", wantStatus: 200,
+				wantBody:    "GET /internal/x",
+				wantDetails: viaUpstreamDetails,
 			},
 		}},
 	{title: "route by header and path (route-by-header.yaml)", extraManifestFiles: []string{"route-by-header.yaml"},
 		requests: []scriptedRequest{
 			{
 				method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1",
-				wantResponseCodeDetails: viaUpstreamDetails,
+				wantDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200,
-				wantBody: "Hello version: v2", wantResponseCodeDetails: viaUpstreamDetails,
+				wantBody: "Hello version: v2", wantDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200,
-				wantBody: "Hello version: v1", wantResponseCodeDetails: viaUpstreamDetails,
+				wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/api/users", wantStatus: 200, wantBody: "GET /users",
-				wantResponseCodeDetails: viaUpstreamDetails,
+				wantDetails: viaUpstreamDetails,
 			},
 			{
 				method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello",
-				wantResponseCodeDetails: "direct_response",
+				wantDetails: "direct_response",
 			},
 			{
 				method: "POST", path: "/old/page", wantStatus: 403, wantBody: deniedBody,
-				wantResponseCodeDetails: noAllowMatchDetails,
+				wantDetails: noAllowMatchDetails,
 			},
 		}},
 	{title: "deny clients outside the pod IP range (deny-strangers.yaml)",

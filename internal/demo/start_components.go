@@ -45,9 +45,9 @@ type Options struct {
 	// GenerateTraffic replaces the embedded manifests with a small shop, and
 	// makes [Run] generate requests.
 	GenerateTraffic bool
-	// BackendAddrByService maps a Service, as <name> or <name>.<namespace>, to
-	// the host:port of a user's server that replaces the demo's backend.
-	BackendAddrByService map[string]string
+	// Backends maps a Service, as <name> or <name>.<namespace>, to the
+	// host:port of a user's server that replaces the demo's backend.
+	Backends map[string]string
 	// ListenAddr is the address for test requests. The default is
 	// 127.0.0.1:8080, or a free port if that one is in use.
 	ListenAddr string
@@ -236,7 +236,7 @@ func (s *runningDemo) startControlPlane(ctx context.Context) error {
 
 // publishMesh sends the configuration of mesh to the demo's control plane and
 // updates the simulated pods. The waypoint applies the change asynchronously;
-// see waitUntilConfigActive.
+// see awaitConfig.
 func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
@@ -248,7 +248,7 @@ func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 	if err != nil {
 		return err
 	}
-	backends, err := mesh.BackendsByPodIP(s.opts.BackendAddrByService)
+	backends, err := mesh.BackendsByPodIP(s.opts.Backends)
 	if err != nil {
 		return InputError{err}
 	}
@@ -395,7 +395,7 @@ func (s *runningDemo) waitUntilReady(ctx context.Context) error {
 	for {
 		err := s.waypointServer.Ready()
 		if err == nil {
-			return s.waitUntilConfigActive(ctx)
+			return s.awaitConfig(ctx)
 		}
 		select {
 		case <-ctx.Done():

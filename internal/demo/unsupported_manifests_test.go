@@ -287,7 +287,7 @@ func TestCanceledRequestResetsTunnel(t *testing.T) {
 	}))
 	t.Cleanup(backend.Close)
 	o := testOptions(&bytes.Buffer{})
-	o.BackendAddrByService = map[string]string{"helloworld": backend.Listener.Addr().String()}
+	o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
 	s, _ := startWithManifests(t, o, nil)
 	// A busy machine can delay a reset, but nothing can shorten the second.
 	for range 5 {

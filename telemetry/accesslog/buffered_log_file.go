@@ -202,11 +202,11 @@ type File struct {
 	owner *Files
 	path  string
 
-	mu                     sync.Mutex
-	buf                    []byte // lines waiting to be written
-	unreportedDroppedLines uint64
-	closed                 bool
-	flushTimerSet          bool // since the last flush
+	mu              sync.Mutex
+	buf             []byte // lines waiting to be written
+	unreportedDrops uint64
+	closed          bool
+	flushTimerSet   bool // since the last flush
 
 	openedAt   time.Time
 	flushTimer *time.Timer
@@ -237,7 +237,7 @@ func (f *File) write(line []byte) {
 		f.flushTimerSet = true
 	}
 	if f.closed || len(f.buf)+len(line) > f.owner.opts.Buffer {
-		f.unreportedDroppedLines++
+		f.unreportedDrops++
 		f.mu.Unlock()
 		f.owner.droppedLineCount.Add(1)
 		return
@@ -296,8 +296,8 @@ func (f *File) closeOSFile() {
 // has space again.
 func (f *File) reportDroppedLines() {
 	f.mu.Lock()
-	lost := f.unreportedDroppedLines
-	f.unreportedDroppedLines = 0
+	lost := f.unreportedDrops
+	f.unreportedDrops = 0
 	f.mu.Unlock()
 	if lost > 0 && f.owner.onLinesDropped != nil {
 		f.owner.onLinesDropped(f.path, lost)

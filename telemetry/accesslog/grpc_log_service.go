@@ -83,7 +83,7 @@ func (s *Services) compileALSSink(
 	if tcp {
 		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
 	}
-	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
+	queue, err := s.ensureQueue(stream, func() *entryQueue {
 		out := &grpcAccessLogStream{remoteService: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
 		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout,
 			common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)

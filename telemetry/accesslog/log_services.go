@@ -110,10 +110,10 @@ func (s *Services) Close(ctx context.Context) {
 	wg.Wait()
 }
 
-// getOrCreateQueue returns the queue of log entries for the remote log service
-// with the given configuration. If there is none yet, it calls the function
-// create. It returns an error if s is closed.
-func (s *Services) getOrCreateQueue(config proto.Message, create func() *entryQueue) (*entryQueue, error) {
+// ensureQueue returns the queue of log entries for the remote log service with
+// the given configuration. If there is none yet, it calls the function create.
+// It returns an error if s is closed.
+func (s *Services) ensureQueue(config proto.Message, create func() *entryQueue) (*entryQueue, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(config)
 	if err != nil {
 		return nil, err

@@ -62,15 +62,15 @@ func (o *otlpSink) log(r *telemetry.Record) {
 			}
 		}
 	}
-	rec.TraceId, rec.SpanId = decodeTraceOrSpanID(r.TraceID, 16), decodeTraceOrSpanID(r.SpanID, 8)
+	rec.TraceId, rec.SpanId = decodeID(r.TraceID, 16), decodeID(r.SpanID, 8)
 	o.queue.Put(rec)
 }
 
-// decodeTraceOrSpanID decodes a hexadecimal trace or span ID to exactly size
-// bytes. It returns nil if id is empty, invalid or too long. A shorter ID, such
-// as a 64-bit Zipkin trace ID, is padded with leading zeros, because a
-// collector rejects a whole batch that contains an ID of another length.
-func decodeTraceOrSpanID(id string, size int) []byte {
+// decodeID decodes a hexadecimal trace or span ID to exactly size bytes. It
+// returns nil if id is empty, invalid or too long. A shorter ID, such as a
+// 64-bit Zipkin trace ID, is padded with leading zeros, because a collector
+// rejects a whole batch that contains an ID of another length.
+func decodeID(id string, size int) []byte {
 	b, err := hex.DecodeString(id)
 	if err != nil || len(b) == 0 || len(b) > size {
 		return nil
@@ -126,7 +126,7 @@ func (s *Services) compileOTLPSink(
 	shared := proto.Clone(c).(*otelv3.OpenTelemetryAccessLogConfig)
 	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil,
 		nil, nil, nil, nil
-	out.queue, err = s.getOrCreateQueue(shared, func() *entryQueue {
+	out.queue, err = s.ensureQueue(shared, func() *entryQueue {
 		flush, size := c.GetBufferFlushInterval(), c.GetBufferSizeBytes()
 		if flush == nil {
 			flush = common.GetBufferFlushInterval()

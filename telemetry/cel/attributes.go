@@ -45,7 +45,7 @@ func requestAttribute(a *activation, name string) (ref.Val, bool) {
 	}
 	switch name {
 	case "headers":
-		return lazilyEvaluatedMap{&headerMap{r.RequestHeaders, r.RequestHeader}}, true
+		return lazyMap{&headerMap{r.RequestHeaders, r.RequestHeader}}, true
 	case "headers_bytes":
 		return types.Int(telemetry.HeaderSize(r.RequestHeaders)), true
 	case "time":
@@ -108,11 +108,11 @@ func responseAttribute(a *activation, name string) (ref.Val, bool) {
 	case "total_size":
 		return types.Int(r.BytesSent) + types.Int(size(r.ResponseHeaders)+size(r.ResponseTrailers)), true
 	case "headers":
-		return lazilyEvaluatedMap{&headerMap{r.ResponseHeaders, r.ResponseHeader}}, true
+		return lazyMap{&headerMap{r.ResponseHeaders, r.ResponseHeader}}, true
 	case "headers_bytes":
 		return types.Int(size(r.ResponseHeaders)), true
 	case "trailers":
-		return lazilyEvaluatedMap{&headerMap{r.ResponseTrailers, r.ResponseTrailer}}, true
+		return lazyMap{&headerMap{r.ResponseTrailers, r.ResponseTrailer}}, true
 	case "flags":
 		return types.Int(r.Flags.Bits()), true
 	case "grpc_status":
@@ -267,17 +267,17 @@ func xdsAttribute(a *activation, name string) (ref.Val, bool) {
 	case "cluster_name":
 		return nonEmptyString(r.UpstreamCluster)
 	case "cluster_metadata":
-		return lazilyEvaluatedMap{metadataMap{r, telemetry.MetadataCluster}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataCluster}}, true
 	case "route_name":
 		return optionalString(r.RouteName, r.RouteName != "" || r.VirtualHost != "")
 	case "route_metadata":
-		return lazilyEvaluatedMap{metadataMap{r, telemetry.MetadataRoute}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataRoute}}, true
 	case "virtual_host_name":
 		return nonEmptyString(r.VirtualHost)
 	case "virtual_host_metadata":
-		return lazilyEvaluatedMap{metadataMap{r, telemetry.MetadataVirtualHost}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataVirtualHost}}, true
 	case "upstream_host_metadata":
-		return lazilyEvaluatedMap{metadataMap{r, telemetry.MetadataUpstreamHost}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataUpstreamHost}}, true
 	case "filter_chain_name":
 		return optionalString(r.FilterChain, true)
 	}

@@ -24,7 +24,7 @@ type Env struct {
 	parser             *parser.Parser
 	interp             interpreter.Interpreter
 	regexOptimizations []*interpreter.RegexOptimization
-	xdsNodeAttributes  lazilyEvaluatedMap
+	xdsNodeAttributes  lazyMap
 }
 
 // NewEnv returns an environment in which the attribute xds.node describes node.

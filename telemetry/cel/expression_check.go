@@ -20,17 +20,17 @@ import (
 func checkExpr(e ast.Expr) (unavailable []string, err error) {
 	c := exprChecker{}
 	c.walk(e, nil)
-	return c.unavailableAttributes, c.err
+	return c.unavailable, c.err
 }
 
 type exprChecker struct {
-	unavailableAttributes []string
-	err                   error
+	unavailable []string
+	err         error
 }
 
 func (c *exprChecker) recordUnavailableAttribute(name string) {
-	if !slices.Contains(c.unavailableAttributes, name) {
-		c.unavailableAttributes = append(c.unavailableAttributes, name)
+	if !slices.Contains(c.unavailable, name) {
+		c.unavailable = append(c.unavailable, name)
 	}
 }
 
@@ -102,7 +102,7 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 
 // checkAttribute checks whether the proxy supports a CEL attribute such as
 // request.path, where operand is "request" and name is "path". It adds an
-// unsupported attribute to c.unavailableAttributes.
+// unsupported attribute to c.unavailable.
 //
 // It returns false without checking if operand is not a built-in variable with
 // a fixed set of attributes, for example if it is one of locals.

@@ -16,8 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// A lazyMapEntryProvider provides the entries of a [lazilyEvaluatedMap], and
-// computes each value on demand.
+// A lazyMapEntryProvider provides the entries of a [lazyMap], and computes each
+// value on demand.
 type lazyMapEntryProvider interface {
 	find(key string) ref.Val // returns nil if key is absent
 	// keys returns the keys that comprehensions iterate over. As in Envoy, a
@@ -25,11 +25,11 @@ type lazyMapEntryProvider interface {
 	keys() []string
 }
 
-// A lazilyEvaluatedMap is a CEL map whose values are computed on demand by a
+// A lazyMap is a CEL map whose values are computed on demand by a
 // [lazyMapEntryProvider].
-type lazilyEvaluatedMap struct{ lazyMapEntryProvider }
+type lazyMap struct{ lazyMapEntryProvider }
 
-func (m lazilyEvaluatedMap) Find(key ref.Val) (ref.Val, bool) {
+func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
 	k, ok := key.(types.String)
 	if !ok {
 		return nil, false
@@ -38,21 +38,21 @@ func (m lazilyEvaluatedMap) Find(key ref.Val) (ref.Val, bool) {
 	return v, v != nil
 }
 
-func (m lazilyEvaluatedMap) Get(key ref.Val) ref.Val {
+func (m lazyMap) Get(key ref.Val) ref.Val {
 	if v, ok := m.Find(key); ok {
 		return v
 	}
 	return types.NewErr("no such key: %v", key)
 }
 
-func (m lazilyEvaluatedMap) Contains(key ref.Val) ref.Val {
+func (m lazyMap) Contains(key ref.Val) ref.Val {
 	_, ok := m.Find(key)
 	return types.Bool(ok)
 }
 
-func (m lazilyEvaluatedMap) Size() ref.Val { return types.Int(len(m.keys())) }
+func (m lazyMap) Size() ref.Val { return types.Int(len(m.keys())) }
 
-func (m lazilyEvaluatedMap) Iterator() traits.Iterator {
+func (m lazyMap) Iterator() traits.Iterator {
 	return types.DefaultTypeAdapter.NativeToValue(m.keys()).(traits.Iterable).Iterator()
 }
 
@@ -60,14 +60,14 @@ func (m lazilyEvaluatedMap) Iterator() traits.Iterator {
 // contents as a protobuf struct, so that %TYPED_CEL% can print them.
 type structConverter interface{ toStruct() *structpb.Struct }
 
-func (m lazilyEvaluatedMap) ConvertToNative(t reflect.Type) (any, error) {
+func (m lazyMap) ConvertToNative(t reflect.Type) (any, error) {
 	if w, ok := m.lazyMapEntryProvider.(structConverter); ok && t == jsonValueType {
 		return structpb.NewStructValue(w.toStruct()), nil
 	}
 	return nil, errors.New("CEL attributes cannot be converted to a Go value")
 }
 
-func (m lazilyEvaluatedMap) ConvertToType(t ref.Type) ref.Val {
+func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
 	switch t {
 	case types.MapType:
 		return m
@@ -79,9 +79,9 @@ func (m lazilyEvaluatedMap) ConvertToType(t ref.Type) ref.Val {
 
 // Equal implements ref.Val. As in Envoy, attribute maps do not support
 // comparison.
-func (m lazilyEvaluatedMap) Equal(ref.Val) ref.Val { return types.False }
-func (m lazilyEvaluatedMap) Type() ref.Type        { return types.MapType }
-func (m lazilyEvaluatedMap) Value() any            { return m }
+func (m lazyMap) Equal(ref.Val) ref.Val { return types.False }
+func (m lazyMap) Type() ref.Type        { return types.MapType }
+func (m lazyMap) Value() any            { return m }
 
 // A celVariableFields provides the fields of a CEL variable with a fixed set of
 // attributes, such as request or response. It implements
@@ -146,9 +146,9 @@ type metadataMap struct {
 func (m metadataMap) find(key string) ref.Val {
 	switch key {
 	case "filter_metadata":
-		return lazilyEvaluatedMap{metadataNamespaceMap(m)}
+		return lazyMap{metadataNamespaceMap(m)}
 	case "typed_filter_metadata":
-		return lazilyEvaluatedMap{staticMap{}}
+		return lazyMap{staticMap{}}
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (s filterStateMap) find(key string) ref.Val {
 		if p == nil {
 			return nil
 		}
-		return lazilyEvaluatedMap{peerMetadataMap{p}}
+		return lazyMap{peerMetadataMap{p}}
 	}
 	v, ok := s.record.StateText(key)
 	if !ok {
@@ -222,7 +222,7 @@ type peerMetadataMap struct{ peer *telemetry.Peer }
 
 func (m peerMetadataMap) find(key string) ref.Val {
 	if key == "labels" {
-		return lazilyEvaluatedMap{labelMap(m)}
+		return lazyMap{labelMap(m)}
 	}
 	get, ok := telemetry.PeerFieldGetter(key)
 	if !ok {
@@ -287,9 +287,9 @@ func (o staticMap) keys() []string { return slices.Sorted(maps.Keys(o)) }
 
 // nodeMap returns the CEL value of an envoy.config.core.v3.Node. As in a
 // protobuf message, an unset field has the zero value of its type.
-func nodeMap(n *corev3.Node) lazilyEvaluatedMap {
+func nodeMap(n *corev3.Node) lazyMap {
 	a := types.DefaultTypeAdapter
-	return lazilyEvaluatedMap{staticMap{
+	return lazyMap{staticMap{
 		"id": types.String(n.GetId()), "cluster": types.String(n.GetCluster()),
 		"metadata": a.NativeToValue(structOrEmpty(n.GetMetadata())),
 		"locality": localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(),
@@ -307,6 +307,6 @@ func structOrEmpty(s *structpb.Struct) *structpb.Struct {
 	return s
 }
 
-func localityMap(region, zone, sub string) lazilyEvaluatedMap {
-	return lazilyEvaluatedMap{staticMap{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
+func localityMap(region, zone, sub string) lazyMap {
+	return lazyMap{staticMap{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
 }

@@ -52,21 +52,21 @@ func isVariable(name string) bool {
 func (a *activation) ResolveName(name string) (any, bool) {
 	switch name {
 	case "metadata":
-		return lazilyEvaluatedMap{metadataMap{a.record, telemetry.MetadataRequest}}, true
+		return lazyMap{metadataMap{a.record, telemetry.MetadataRequest}}, true
 	case "filter_state", "upstream_filter_state":
 		// The peers are the only known upstream filter state, and they are
 		// stored in the record.
-		return lazilyEvaluatedMap{filterStateMap{a.record}}, true
+		return lazyMap{filterStateMap{a.record}}, true
 	case "node":
 		return a.env.xdsNodeAttributes, true
 	case "downstream_peer", "upstream_peer":
 		if p, _ := a.record.StatePeer(name); p != nil {
-			return lazilyEvaluatedMap{peerMetadataMap{p}}, true
+			return lazyMap{peerMetadataMap{p}}, true
 		}
 		return nil, false
 	}
 	if get := attributeFuncFor(name); get != nil {
-		return lazilyEvaluatedMap{celVariableFields{a, get}}, true
+		return lazyMap{celVariableFields{a, get}}, true
 	}
 	return nil, false
 }

@@ -75,16 +75,16 @@ type Queue[T any] struct {
 	sender         Sender
 	flushRequested chan struct{}
 
-	mu                     sync.Mutex
-	pendingItems           []queuedItem[T]
-	spareItemBuffer        []queuedItem[T] // reusable storage for the next pendingItems
-	pendingSize            Load            // the size of pendingItems
-	pendingAndInFlightSize Load            // the items pending or being sent
-	unreportedDrops        uint64          // drops not yet passed to LossLogger
-	senderRunning          bool
-	closed                 bool
-	cancelSend             context.CancelFunc
-	done                   chan struct{} // closed when the goroutine exits
+	mu              sync.Mutex
+	pendingItems    []queuedItem[T]
+	spareItemBuffer []queuedItem[T] // reusable storage for the next pendingItems
+	pendingSize     Load            // the size of pendingItems
+	totalSize       Load            // the items pending or being sent
+	unreportedDrops uint64          // drops not yet passed to LossLogger
+	senderRunning   bool
+	closed          bool
+	cancelSend      context.CancelFunc
+	done            chan struct{} // closed when the goroutine exits
 }
 
 type queuedItem[T any] struct {
@@ -109,15 +109,14 @@ func (q *Queue[T]) Put(item T) {
 	size := q.opts.Size(item)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || q.pendingAndInFlightSize.Items >= q.opts.Buffer.Items ||
-		q.pendingAndInFlightSize.Bytes+size > q.opts.Buffer.Bytes {
+	if q.closed || q.totalSize.Items >= q.opts.Buffer.Items || q.totalSize.Bytes+size > q.opts.Buffer.Bytes {
 		q.unreportedDrops++
 		q.opts.Counts.Dropped.Add(1)
 		return
 	}
 	q.pendingItems = append(q.pendingItems, queuedItem[T]{item, size, time.Now()})
 	q.pendingSize.increaseBy(1, size)
-	q.pendingAndInFlightSize.increaseBy(1, size)
+	q.totalSize.increaseBy(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
 		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
@@ -176,7 +175,7 @@ func (q *Queue[T]) dequeueAllForSending() (list []queuedItem[T], closed bool) {
 func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pendingAndInFlightSize.increaseBy(-sent.Items, -sent.Bytes)
+	q.totalSize.increaseBy(-sent.Items, -sent.Bytes)
 	dropped, q.unreportedDrops = q.unreportedDrops, 0
 	return dropped
 }

@@ -100,9 +100,9 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
 				if got := snapshotCounts(&counts); got != c.want || !slices.Equal(batches, c.batches) ||
-					q.pendingAndInFlightSize != (Load{}) {
+					q.totalSize != (Load{}) {
 					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want,
-						c.batches, q.pendingAndInFlightSize)
+						c.batches, q.totalSize)
 				}
 				if n := strings.Count(log.String(),
 					"the queue is full because the collector is not keeping up"); n > 1 ||

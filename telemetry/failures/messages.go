@@ -44,7 +44,7 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 	case categoryUpstreamResponse:
 		return f.explainResponseFailure()
 	}
-	return "the waypoint generated the response: " + f.errorDetailOrDefault("no details"),
+	return "the waypoint generated the response: " + f.detailOr("no details"),
 		"Check the response code details in the access log."
 }
 
@@ -54,7 +54,7 @@ func (f *Failure) reasonAndHint() (reason, hint string) {
 func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 	event := fmt.Sprintf("the client disconnected after %s", formatDuration(f.After))
 	if f.Limit > 0 {
-		event = "the request did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameInParens()
+		event = "the request did not complete" + f.formatTimeout() + f.settingSuffix()
 	}
 	switch f.Phase {
 	case PhaseFaultDelay:
@@ -71,7 +71,7 @@ func (f *Failure) explainTimeoutPhase() (reason, hint string) {
 }
 
 func (f *Failure) explainFailOpen() (reason, hint string) {
-	reason = f.errorDetailOrDefault("a filter failed") + "; the request continued without the filter's checks"
+	reason = f.detailOr("a filter failed") + "; the request continued without the filter's checks"
 	if f.Cause == FilterFailed {
 		return reason,
 			"Fix the script, plugin or processor. Until then, do not rely on it to reject or change requests."
@@ -82,22 +82,22 @@ func (f *Failure) explainFailOpen() (reason, hint string) {
 func (f *Failure) explainClientFailure() (reason, hint string) {
 	switch f.Cause {
 	case BadRequest:
-		reason = "the waypoint rejected the request: " + f.errorDetailOrDefault("it is not valid HTTP")
+		reason = "the waypoint rejected the request: " + f.detailOr("it is not valid HTTP")
 		if f.Status == 413 {
 			return reason,
 				"Either send a smaller body, or raise the limit in the EnvoyFilter or extension that sets it."
 		}
 		return reason, "Check the client and any proxies between it and the waypoint."
 	case SlowClient:
-		return "the client did not send its complete request" + f.formatTimeoutForMessage(),
-			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.describeTimeoutSetting())
+		return "the client did not send its complete request" + f.formatTimeout(),
+			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.timeoutSetting())
 	case ServerFirst:
 		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint "+
 				"wait for each other", f.Service),
-			fmt.Sprintf("Set %s to tcp.", f.describeProtocolSetting())
+			fmt.Sprintf("Set %s to tcp.", f.protocolSetting())
 	case UpgradeRefused:
 		return fmt.Sprintf("%s does not allow the requested protocol upgrade: %s", f.Service,
-				f.errorDetailOrDefault("CONNECT")),
+				f.detailOr("CONNECT")),
 			fmt.Sprintf("Check the client. For WebSocket, check that the port of %s is declared as HTTP.",
 				f.Service.nameWithoutPort())
 	}
@@ -109,21 +109,21 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 	authentication := "the RequestAuthentication for " + f.Service.nameWithoutPort()
 	switch f.Cause {
 	case TokenRefused:
-		return "the request's JWT was rejected: " + f.errorDetailOrDefault("it is not valid"),
+		return "the request's JWT was rejected: " + f.detailOr("it is not valid"),
 			fmt.Sprintf("Check that the client sends a valid, unexpired token. Also check the issuer, audiences "+
 				"and keys in %s.", authentication)
 	case TokenKeysMissing:
 		return "the JWT cannot be verified because the issuer's keys are not available: " +
-				f.errorDetailOrDefault("no response"),
+				f.detailOr("no response"),
 			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the "+
 				"issuer if jwksUri is not set.", authentication)
 	case AuthorizationService:
-		return "the external authorization check failed: " + f.errorDetailOrDefault("no response"),
+		return "the external authorization check failed: " + f.detailOr("no response"),
 			"Check that the authorization service is running. Also check the port and timeout of the CUSTOM " +
 				"policy's provider (extensionProviders in MeshConfig)."
 	case AuthorizationLimit:
 		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service",
-				f.errorDetailOrDefault("number of")),
+				f.detailOr("number of")),
 			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). " +
 				"Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
 	case RateLimited:
@@ -138,11 +138,11 @@ func (f *Failure) explainFilterFailure() (reason, hint string) {
 			"Check that the rate limit service named in the EnvoyFilter is running."
 	case FilterFailed:
 		if f.Status == 413 {
-			return f.errorDetailOrDefault("the request body is too large for a filter"),
+			return f.detailOr("the request body is too large for a filter"),
 				"Either change the script or plugin so that it does not read the whole body, or raise the limit " +
 					"with an EnvoyFilter."
 		}
-		return f.errorDetailOrDefault("a filter failed"),
+		return f.detailOr("a filter failed"),
 			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds "+
 				"the filter to %s.", f.Service.nameWithoutPort())
 	}
@@ -159,12 +159,12 @@ func (f *Failure) explainRouteFailure() (reason, hint string) {
 					formatList(f.Has)),
 				fmt.Sprintf("Check the port that the client uses and the ports in %s.", service)
 		}
-		return "the waypoint has no service at " + f.errorDetailOrDefault("this address"),
+		return "the waypoint has no service at " + f.detailOr("this address"),
 			"Check that the istio.io/use-waypoint label of the Service or its namespace names this waypoint, and " +
 				"that the waypoint's istio.io/waypoint-for label covers this traffic (service, workload or all)."
 	case RefusedConfig:
 		return fmt.Sprintf("the configuration of %s is invalid or unsupported: %s", f.Service,
-				f.errorDetailOrDefault("no details")),
+				f.detailOr("no details")),
 			"Check the resource that sets it, usually an EnvoyFilter, DestinationRule or VirtualService. /census " +
 				"on the waypoint's admin port (15000) lists all unsupported configuration."
 	case NoRoute:
@@ -242,7 +242,7 @@ func (f *Failure) explainConnectFailure() (reason, hint string) {
 	service, endpoint, port := f.Service, f.Endpoint, f.Endpoint.Address.Port()
 	switch f.Cause {
 	case NameNotFound:
-		return "failed to resolve the endpoint's DNS name: " + f.errorDetailOrDefault("no response from DNS"),
+		return "failed to resolve the endpoint's DNS name: " + f.detailOr("no response from DNS"),
 			"Check the host in the ServiceEntry and the DNS server of the waypoint's pod."
 	case PortClosed:
 		return fmt.Sprintf("nothing is listening on port %d of %s, the targetPort of %s", port, endpoint, service),
@@ -257,22 +257,22 @@ func (f *Failure) explainConnectFailure() (reason, hint string) {
 		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port,
 			service), f.crashHint()
 	case EndpointUnreachable:
-		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.formatTimeoutForMessage(),
-			f.errorDetailOrDefault("no response")), f.reachabilityHint()
+		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.formatTimeout(),
+			f.detailOr("no response")), f.reachabilityHint()
 	case EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", endpoint),
 			"Check the PeerAuthentication and any AuthorizationPolicy whose selector matches the pod. ztunnel " +
 				"enforces those policies and sees the waypoint as the client."
 	case TLSName:
 		return fmt.Sprintf("the certificate of %s does not match the expected name: %s", endpoint,
-				f.errorDetailOrDefault("no details")),
+				f.detailOr("no details")),
 			fmt.Sprintf("Check tls.sni and tls.subjectAltNames in %s.", f.destinationRuleName())
 	case TLSCertificate:
 		return fmt.Sprintf("the certificate of %s was rejected: %s", endpoint,
-				f.errorDetailOrDefault("it is not trusted")),
+				f.detailOr("it is not trusted")),
 			fmt.Sprintf("Check the certificate, and tls.caCertificates in %s.", f.destinationRuleName())
 	}
-	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.errorDetailOrDefault("no details")),
+	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.detailOr("no details")),
 		fmt.Sprintf("Check that port %d serves TLS. Also check tls.mode and the client certificate in %s.", port,
 			f.destinationRuleName())
 }
@@ -289,20 +289,20 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.formatTimeoutForMessage() + f.formatSettingNameInParens(),
-			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.describeTimeoutSetting())
+		return reason + f.formatTimeout() + f.settingSuffix(),
+			fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.timeoutSetting())
 	case IdleTimeout:
-		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.formatTimeoutForMessage(),
-				f.formatSettingNameInParens()),
-			fmt.Sprintf("Check %s, and %s.", logs, f.describeTimeoutSetting())
+		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.formatTimeout(),
+				f.settingSuffix()),
+			fmt.Sprintf("Check %s, and %s.", logs, f.timeoutSetting())
 	case DurationLimit:
 		if f.Setting == "drainDuration" {
 			return "the request or connection was closed because of a configuration change",
 				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS " +
 					"settings. Clients must reconnect after such a change."
 		}
-		return "the request or connection did not complete" + f.formatTimeoutForMessage() + f.formatSettingNameInParens(),
-			fmt.Sprintf("Check %s.", f.describeTimeoutSetting())
+		return "the request or connection did not complete" + f.formatTimeout() + f.settingSuffix(),
+			fmt.Sprintf("Check %s.", f.timeoutSetting())
 	case NoAnswer:
 		after := formatDuration(f.After)
 		switch {
@@ -335,7 +335,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 		return fmt.Sprintf("%s, and no request to this port has succeeded: either it expects another protocol "+
 				"than plaintext %s, or it crashes", reason, f.Protocol),
 			fmt.Sprintf("Check that the application serves %s without TLS, as declared by %s. %s", f.Protocol,
-				f.describeProtocolSetting(), f.crashHint())
+				f.protocolSetting(), f.crashHint())
 	case CutOff:
 		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.crashHint()
 	case BadAnswer:
@@ -344,7 +344,7 @@ func (f *Failure) explainResponseFailure() (reason, hint string) {
 				fmt.Sprintf("Either reduce the application's response headers, such as Set-Cookie, or raise the "+
 					"cluster's %s with an EnvoyFilter.", f.Setting)
 		}
-		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.errorDetailOrDefault("no details")),
+		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.detailOr("no details")),
 			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.",
 				f.Service.nameWithoutPort(), logs)
 	}
@@ -369,16 +369,16 @@ func (f *Failure) reachabilityHint() string {
 		"(port 15008 for pods in the mesh).", f.Endpoint.shortName())
 }
 
-// describeTimeoutSetting returns a phrase that names the exceeded time limit
-// and the place where it is configured.
-func (f *Failure) describeTimeoutSetting() string {
+// timeoutSetting returns a phrase that names the exceeded time limit and the
+// place where it is configured.
+func (f *Failure) timeoutSetting() string {
 	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
 }
 
-// describeProtocolSetting returns a phrase for troubleshooting hints that
-// points to the Service port's protocol setting. The phrase has the form "the
-// name or appProtocol of port 80 in SERVICE".
-func (f *Failure) describeProtocolSetting() string {
+// protocolSetting returns a phrase for troubleshooting hints that points to the
+// Service port's protocol setting. The phrase has the form "the name or
+// appProtocol of port 80 in SERVICE".
+func (f *Failure) protocolSetting() string {
 	if f.Service.Port == 0 {
 		return "the name or appProtocol of the port in " + f.Service.nameWithoutPort()
 	}
@@ -389,13 +389,13 @@ func (f *Failure) explainWrongProtocol() (reason, hint string) {
 	switch f.Speaks {
 	case "TLS":
 		hint = fmt.Sprintf("Set %s to https. To keep HTTP routing and policies, add a DestinationRule with "+
-			"tls.mode SIMPLE instead.", f.describeProtocolSetting())
+			"tls.mode SIMPLE instead.", f.protocolSetting())
 	case "HTTP/1.1":
-		hint = fmt.Sprintf("Set %s to http.", f.describeProtocolSetting())
+		hint = fmt.Sprintf("Set %s to http.", f.protocolSetting())
 	default:
 		return fmt.Sprintf("%s does not serve %s, but %s is declared as %[2]s", f.Endpoint, f.Protocol, f.Service),
 			fmt.Sprintf("Set %s to http if the application serves HTTP/1.1, or to tcp otherwise.",
-				f.describeProtocolSetting())
+				f.protocolSetting())
 	}
 	return fmt.Sprintf("%s serves %s, but %s is declared as %s", f.Endpoint, f.Speaks, f.Service, f.Protocol), hint
 }
@@ -437,7 +437,7 @@ func (f *Failure) destinationRuleName() string {
 	return "the DestinationRule for " + f.defaultIfEmpty("its host", f.Service.Host)
 }
 
-func (f *Failure) errorDetailOrDefault(fallback string) string {
+func (f *Failure) detailOr(fallback string) string {
 	return f.defaultIfEmpty(fallback, f.Said)
 }
 
@@ -448,7 +448,7 @@ func (f *Failure) defaultIfEmpty(fallback, text string) string {
 	return text
 }
 
-func (f *Failure) formatTimeoutForMessage() string {
+func (f *Failure) formatTimeout() string {
 	if f.Limit == 0 {
 		return ""
 	}
@@ -462,7 +462,7 @@ func (f *Failure) formatLimitInParens() string {
 	return " (" + strconv.FormatUint(uint64(f.Most), 10) + ")"
 }
 
-func (f *Failure) formatSettingNameInParens() string {
+func (f *Failure) settingSuffix() string {
 	if f.Setting == "" {
 		return ""
 	}

@@ -26,7 +26,7 @@ func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 			return nil, err
 		}
 		o.Report("%" + p.command + "% prints nothing: " + err.Error())
-		return alwaysAbsentLogOperator, nil
+		return absentOperator, nil
 	}
 	for _, name := range program.Unavailable() {
 		if o.Report == nil {
@@ -35,7 +35,7 @@ func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
 	}
 	if strings.Contains(p.arg, telemetry.AuthzNamespace) {
-		o.markOptionalFieldsAsNeeded(telemetry.WantReasons)
+		o.want(telemetry.WantReasons)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !typed {

@@ -62,7 +62,7 @@ type Options struct {
 	OmitEmpty bool
 }
 
-func (o *Options) markOptionalFieldsAsNeeded(d telemetry.Details) {
+func (o *Options) want(d telemetry.Details) {
 	if o.Want != nil {
 		o.Want(d)
 	}
@@ -75,12 +75,12 @@ type Format struct {
 	// compiledSegments is an optimized form of ops in which each operator is
 	// paired with the literal text before it. tail is the literal text after
 	// the last operator.
-	compiledSegments       []logFormatSegment
-	trailingText           string
-	jsonFormOfOnlyOperator operator // JSON form of a single-operator format
-	constantOutput         string   // the output if there are no operators
-	isConst                bool
-	omitEmpty              bool
+	compiledSegments []logFormatSegment
+	trailingText     string
+	typedJSON        operator // JSON form of a single-operator format
+	constantOutput   string   // the output if there are no operators
+	isConst          bool
+	omitEmpty        bool
 }
 
 // A logFormatSegment is an access log format operator, such as %RESPONSE_CODE%,
@@ -117,9 +117,9 @@ func Compile(s string, o Options) (*Format, error) {
 				return nil, fmt.Errorf("operator %%%s%%: %w", p.text, err)
 			}
 			o.Report(fmt.Sprintf("operator %%%s%% prints nothing: %v", p.text, err))
-			op = compiledCommand{textOperator: alwaysAbsentLogOperator, appendJSONValue: alwaysAbsentLogOperator}
+			op = compiledCommand{textOperator: absentOperator, appendJSONValue: absentOperator}
 		}
-		f.operators, f.jsonFormOfOnlyOperator = append(f.operators, op.textOperator), op.appendJSONValue
+		f.operators, f.typedJSON = append(f.operators, op.textOperator), op.appendJSONValue
 		f.compiledSegments, f.trailingText = append(f.compiledSegments,
 			logFormatSegment{f.trailingText, op.getString, op.textOperator}), ""
 	}
@@ -220,7 +220,7 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		start := len(dst)
 		dst = append(dst, '"')
 		var k valueKind
-		switch dst, k = f.jsonFormOfOnlyOperator(dst, r); k {
+		switch dst, k = f.typedJSON(dst, r); k {
 		case kindAbsent:
 			return append(dst[:start], "null"...), false
 		case kindRawJSON:

@@ -59,17 +59,17 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 				"US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
 		}
 		o.Report("%COMMON_DURATION(" + p.arg + ")%: this time point is never recorded, so the operator prints nothing")
-		return alwaysAbsentLogOperator, nil
+		return absentOperator, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {
-		o.markOptionalFieldsAsNeeded(telemetry.WantPolicyTime)
+		o.want(telemetry.WantPolicyTime)
 	}
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
-// alwaysAbsentLogOperator implements an access log operator that never has a
-// value. It returns dst unchanged.
-func alwaysAbsentLogOperator(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
+// absentOperator implements an access log operator that never has a value. It
+// returns dst unchanged.
+func absentOperator(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
 // appendConstantZero is an operator that always prints 0. It is used for
 // counters of events that cannot occur in this proxy.

@@ -75,20 +75,20 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 func requestHeaderGetter(name string, f headerLookupFunc) stringGetter {
 	switch name {
 	case ":method":
-		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Method, r, f) }
+		return func(r *record) (string, bool) { return headerFallback(r.Method, r, f) }
 	case ":path":
-		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Path, r, f) }
+		return func(r *record) (string, bool) { return headerFallback(r.Path, r, f) }
 	case ":authority", "host":
-		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Authority, r, f) }
+		return func(r *record) (string, bool) { return headerFallback(r.Authority, r, f) }
 	case ":scheme":
-		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.Scheme, r, f) }
+		return func(r *record) (string, bool) { return headerFallback(r.Scheme, r, f) }
 	case "x-request-id":
-		return func(r *record) (string, bool) { return valueOrFallbackRequestHeader(r.RequestID, r, f) }
+		return func(r *record) (string, bool) { return headerFallback(r.RequestID, r, f) }
 	}
 	return func(r *record) (string, bool) { return f(r.RequestHeaders) }
 }
 
-func valueOrFallbackRequestHeader(v string, r *record, f headerLookupFunc) (string, bool) {
+func headerFallback(v string, r *record, f headerLookupFunc) (string, bool) {
 	if v != "" {
 		return v, true
 	}

@@ -50,7 +50,7 @@ func compileMetadataPath(source telemetry.MetadataSource, arg string, o Options)
 	namespace, path := path[0], path[1:]
 	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace &&
 		(len(path) == 0 || path[0] == "reason") {
-		o.markOptionalFieldsAsNeeded(telemetry.WantReasons)
+		o.want(telemetry.WantReasons)
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		return appendMetadataValue(dst, r.MetadataValue(source, namespace, path))

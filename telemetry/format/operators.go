@@ -54,12 +54,11 @@ func (v stringGetter) compileWithMaxLength(maxBytes int) compiledCommand {
 	return b
 }
 
-// textAndJSONCommandBuilders maps the names of some access log operators to the
-// functions that compile them. These operators have two output forms. One is
-// used in text, and the other when the operator is the entire value of a JSON
-// field. The functions must apply the operator's :LENGTH truncation suffix
-// themselves.
-var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
+// commandBuilders maps the names of some access log operators to the functions
+// that compile them. These operators have two output forms. One is used in
+// text, and the other when the operator is the entire value of a JSON field.
+// The functions must apply the operator's :LENGTH truncation suffix themselves.
+var commandBuilders = map[string]func(formatToken, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  newPortOperatorCompiler(upstreamLocalAddr, upstreamLocalInternalAddr),
 	"UPSTREAM_REMOTE_PORT": newPortOperatorCompiler(upstreamRemoteAddr, upstreamRemoteInternalAddr),
 	"ENVIRONMENT":          compileEnvironment,
@@ -96,7 +95,7 @@ var textAndJSONCommandBuilders = map[string]func(formatToken, Options) (compiled
 // is unknown or its argument is invalid.
 func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 	var op operator
-	if b := textAndJSONCommandBuilders[p.command]; b != nil {
+	if b := commandBuilders[p.command]; b != nil {
 		return b(p, o)
 	}
 	if headerOf := headerGetterBuilders[p.command]; headerOf != nil {
@@ -133,7 +132,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		}
 	} else if o.Report != nil && unsupportedCommands[p.command] {
 		o.Report("%" + p.command + "% is not supported and prints nothing")
-		op = alwaysAbsentLogOperator
+		op = absentOperator
 	} else {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
@@ -149,7 +148,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 func Operators() []string {
 	all := []string{"COALESCE"}
 	for _, names := range []iter.Seq[string]{
-		maps.Keys(textAndJSONCommandBuilders), maps.Keys(headerGetterBuilders), maps.Keys(stringOperatorsByName),
+		maps.Keys(commandBuilders), maps.Keys(headerGetterBuilders), maps.Keys(stringOperatorsByName),
 		maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands),
 	} {
 		all = slices.AppendSeq(all, names)
@@ -274,13 +273,13 @@ var noArgOperators = map[string]operator{
 	"RESPONSE_TX_DURATION": newMillisecondsLogOperator(func(r *record) telemetry.Millis {
 		return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx)
 	}),
-	"ROUNDTRIP_DURATION":    alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
-	"BYTES_RETRANSMITTED":   appendConstantZero,      // HTTP/3 only, as in Envoy
+	"ROUNDTRIP_DURATION":    absentOperator,     // HTTP/3 only, as in Envoy
+	"BYTES_RETRANSMITTED":   appendConstantZero, // HTTP/3 only, as in Envoy
 	"PACKETS_RETRANSMITTED": appendConstantZero,
-	"DOWNSTREAM_CX_RTT":     alwaysAbsentLogOperator, // HTTP/3 only, as in Envoy
+	"DOWNSTREAM_CX_RTT":     absentOperator, // HTTP/3 only, as in Envoy
 	// This applies only to TCP sessions on a TLS listener, which a waypoint
 	// does not have.
-	"DOWNSTREAM_HANDSHAKE_DURATION":           alwaysAbsentLogOperator,
+	"DOWNSTREAM_HANDSHAKE_DURATION":           absentOperator,
 	"UPSTREAM_CONNECTION_POOL_READY_DURATION": newMillisecondsLogOperator((*record).PoolReady),
 	"CONNECTION_ID":                           numberOperator(func(r *record) uint64 { return r.ConnectionID }),
 	"STREAM_ID":                               streamIDOperator,
@@ -291,7 +290,7 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_CONNECTION_ID":                  appendUpstreamConnID,
 	"UPSTREAM_CONNECTION_IDS_ATTEMPTED":       appendUpstreamConnIDs,
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
-	"VIRTUAL_CLUSTER_NAME":                    alwaysAbsentLogOperator, // istiod configures none
+	"VIRTUAL_CLUSTER_NAME":                    absentOperator, // istiod configures none
 
 	"UPSTREAM_TRANSPORT_FAILURE_REASON": withWhitespaceAsUnderscores(func(r *record) string {
 		return r.UpstreamTransportFailureReason
@@ -359,19 +358,19 @@ var noArgOperators = map[string]operator{
 	"DOWNSTREAM_TLS_VERSION":                 downstreamTLSOperator((*telemetry.TLS).Version),
 	"DOWNSTREAM_TLS_CIPHER":                  downstreamTLSOperator(tlsCipherName),
 	"DOWNSTREAM_TLS_GROUP":                   downstreamTLSOperator(tlsGroupName),
-	"DOWNSTREAM_TLS_SESSION_ID":              alwaysAbsentLogOperator, // TLS 1.3 has no session IDs
-	"DOWNSTREAM_PEER_SUBJECT":                newPeerCertLogOperator(certSubject),
-	"DOWNSTREAM_PEER_ISSUER":                 newPeerCertLogOperator(certIssuer),
-	"DOWNSTREAM_PEER_SERIAL":                 newPeerCertLogOperator(certSerial),
-	"DOWNSTREAM_PEER_DNS_SAN":                newPeerCertLogOperator(certDNSSANs),
-	"DOWNSTREAM_PEER_IP_SAN":                 newPeerCertLogOperator(certIPSANs),
-	"DOWNSTREAM_PEER_EMAIL_SAN":              newPeerCertLogOperator(certEmailSANs),
-	"DOWNSTREAM_PEER_CERT":                   newPeerCertLogOperator(telemetry.PEMText),
-	"DOWNSTREAM_PEER_FINGERPRINT_256":        newPeerCertLogOperator(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_FINGERPRINT_1":          newPeerCertLogOperator(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": newPeerCertChainLogOperator(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   newPeerCertChainLogOperator(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_SERIALS":          newPeerCertChainLogOperator(certSerial),
+	"DOWNSTREAM_TLS_SESSION_ID":              absentOperator, // TLS 1.3 has no session IDs
+	"DOWNSTREAM_PEER_SUBJECT":                peerCertOperator(certSubject),
+	"DOWNSTREAM_PEER_ISSUER":                 peerCertOperator(certIssuer),
+	"DOWNSTREAM_PEER_SERIAL":                 peerCertOperator(certSerial),
+	"DOWNSTREAM_PEER_DNS_SAN":                peerCertOperator(certDNSSANs),
+	"DOWNSTREAM_PEER_IP_SAN":                 peerCertOperator(certIPSANs),
+	"DOWNSTREAM_PEER_EMAIL_SAN":              peerCertOperator(certEmailSANs),
+	"DOWNSTREAM_PEER_CERT":                   peerCertOperator(telemetry.PEMText),
+	"DOWNSTREAM_PEER_FINGERPRINT_256":        peerCertOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_FINGERPRINT_1":          peerCertOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": peerChainOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   peerChainOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_SERIALS":          peerChainOperator(certSerial),
 	"DOWNSTREAM_PEER_ISSUER_FINGERPRINT_256": issuerCertOperator(telemetry.SHA256Text),
 	"DOWNSTREAM_PEER_ISSUER_SERIAL":          issuerCertOperator(certSerial),
 
@@ -379,7 +378,7 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_TLS_VERSION":    upstreamTLSOperator((*telemetry.TLS).Version),
 	"UPSTREAM_TLS_CIPHER":     upstreamTLSOperator(tlsCipherName),
 	"UPSTREAM_TLS_GROUP":      upstreamTLSOperator(tlsGroupName),
-	"UPSTREAM_TLS_SESSION_ID": alwaysAbsentLogOperator, // TLS 1.3 has no session IDs
+	"UPSTREAM_TLS_SESSION_ID": absentOperator, // TLS 1.3 has no session IDs
 	"UPSTREAM_PEER_SUBJECT":   upstreamCertOperator(certSubject),
 	"UPSTREAM_PEER_ISSUER":    upstreamCertOperator(certIssuer),
 	"UPSTREAM_PEER_CERT":      upstreamCertOperator(telemetry.PEMText),
@@ -463,7 +462,7 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	// in the router's upstream log.
 	"UPSTREAM_FILTER_STATE": func(p formatToken, o Options) (operator, error) {
 		_, err := compileFilterState(p, o)
-		return alwaysAbsentLogOperator, err
+		return absentOperator, err
 	},
 }
 

@@ -59,16 +59,16 @@ func compileQueryParams(p formatToken, _ Options) (operator, error) {
 		case p.arg != "DECODED":
 			return append(dst, query...), kindString
 		}
-		return appendPercentDecodingSafeChars(dst, query), kindString
+		return appendUnescaped(dst, query), kindString
 	}, nil
 }
 
-// appendPercentDecodingSafeChars appends s to dst, decoding percent escapes in
-// the same limited way as Envoy. Escapes for letters, digits and most
-// punctuation are decoded. Escapes for spaces, control characters, non-ASCII
-// bytes and the characters "<>\^{|} are not. If a "%" is followed by two
-// characters that are not hexadecimal digits, the "%" is dropped.
-func appendPercentDecodingSafeChars(dst []byte, s string) []byte {
+// appendUnescaped appends s to dst, decoding percent escapes in the same
+// limited way as Envoy. Escapes for letters, digits and most punctuation are
+// decoded. Escapes for spaces, control characters, non-ASCII bytes and the
+// characters "<>\^{|} are not. If a "%" is followed by two characters that are
+// not hexadecimal digits, the "%" is dropped.
+func appendUnescaped(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {
 			dst = append(dst, s[i])

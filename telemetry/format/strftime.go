@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// An appendTimeFieldFunc appends one part of a formatted time to a byte slice.
-type appendTimeFieldFunc func([]byte, time.Time) []byte
+// An timeAppender appends one part of a formatted time to a byte slice.
+type timeAppender func([]byte, time.Time) []byte
 
 // goLayoutFormatter returns a function that appends a time formatted with the
 // Go layout l.
-func goLayoutFormatter(l string) appendTimeFieldFunc {
+func goLayoutFormatter(l string) timeAppender {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
 // zeroPaddedFormatter returns a function that appends one numeric field of a
 // time, padded with zeros to at least n digits. getNumber extracts the field.
-func zeroPaddedFormatter(n int, getNumber func(time.Time) int) appendTimeFieldFunc {
+func zeroPaddedFormatter(n int, getNumber func(time.Time) int) timeAppender {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, getNumber(t), n) }
 }
 
 // spacePaddedFormatter returns a function that appends one numeric field of a
 // time, padded with a leading space to two characters. getNumber extracts the
 // field.
-func spacePaddedFormatter(getNumber func(time.Time) int) appendTimeFieldFunc {
+func spacePaddedFormatter(getNumber func(time.Time) int) timeAppender {
 	return func(dst []byte, t time.Time) []byte {
 		v := getNumber(t)
 		if v < 10 {
@@ -39,7 +39,7 @@ func spacePaddedFormatter(getNumber func(time.Time) int) appendTimeFieldFunc {
 
 // strftimeConversions maps each conversion character of the C library's
 // strftime to its implementation in the C locale.
-var strftimeConversions = map[byte]appendTimeFieldFunc{
+var strftimeConversions = map[byte]timeAppender{
 	'a': goLayoutFormatter("Mon"), 'A': goLayoutFormatter("Monday"), 'b': goLayoutFormatter("Jan"),
 	'h': goLayoutFormatter("Jan"),
 	'B': goLayoutFormatter("January"),
@@ -71,7 +71,7 @@ var strftimeConversions = map[byte]appendTimeFieldFunc{
 
 func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
 
-func literalTextFormatter(s string) appendTimeFieldFunc {
+func literalTextFormatter(s string) timeAppender {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
@@ -83,8 +83,8 @@ func literalTextFormatter(s string) appendTimeFieldFunc {
 //   - %E3S and %E*S: seconds with a fraction
 //   - %Ez and %:z: the zone offset, such as +00:00
 //   - %E4Y and %ET
-func compileTimeFormat(format string) ([]appendTimeFieldFunc, error) {
-	var steps []appendTimeFieldFunc
+func compileTimeFormat(format string) ([]timeAppender, error) {
+	var steps []timeAppender
 	for format != "" {
 		before, rest, found := strings.Cut(format, "%")
 		if before != "" {
@@ -111,7 +111,7 @@ func compileTimeFormat(format string) ([]appendTimeFieldFunc, error) {
 // parseStrftimeConversion parses the strftime conversion at the start of s,
 // which begins just after the percent sign. It returns the formatting function,
 // or nil if the conversion is invalid, and the number of bytes consumed.
-func parseStrftimeConversion(s string) (appendTimeFieldFunc, int) {
+func parseStrftimeConversion(s string) (timeAppender, int) {
 	if s == "" {
 		return nil, 0
 	}
@@ -139,7 +139,7 @@ func parseStrftimeConversion(s string) (appendTimeFieldFunc, int) {
 // print the time zone offset with colons. The last form omits the minutes if
 // they are zero. It returns the formatting function, or nil if the conversion
 // is invalid, and the number of bytes consumed.
-func parseZoneOffset(s string) (appendTimeFieldFunc, int) {
+func parseZoneOffset(s string) (timeAppender, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
 		return goLayoutFormatter("-07:00"), 2
@@ -161,7 +161,7 @@ func parseZoneOffset(s string) (appendTimeFieldFunc, int) {
 // flag, a width or both, such as %-d, %_H, %^a or %5Y. It returns the
 // formatting function, or nil if the conversion is invalid, and the number of
 // bytes consumed.
-func parsePaddedConversion(s string) (appendTimeFieldFunc, int) {
+func parsePaddedConversion(s string) (timeAppender, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
@@ -199,7 +199,7 @@ func parsePaddedConversion(s string) (appendTimeFieldFunc, int) {
 // parseStrftimeEModifier parses a strftime conversion that starts with the E
 // modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
 // the conversion is invalid, and the number of bytes consumed.
-func parseStrftimeEModifier(s string) (appendTimeFieldFunc, int) {
+func parseStrftimeEModifier(s string) (timeAppender, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
@@ -233,7 +233,7 @@ func parseStrftimeEModifier(s string) (appendTimeFieldFunc, int) {
 // flag. '-' removes the padding, '_' pads with spaces, '0' pads with zeros, and
 // '^' converts to uppercase. '#' swaps the case, which means lowercase for %p
 // and %Z and uppercase for other conversions.
-func applyPaddingOrCaseFlag(flag, conversion byte, formatter appendTimeFieldFunc) appendTimeFieldFunc {
+func applyPaddingOrCaseFlag(flag, conversion byte, formatter timeAppender) timeAppender {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
 		dst = formatter(dst, t)
@@ -264,7 +264,7 @@ func applyPaddingOrCaseFlag(flag, conversion byte, formatter appendTimeFieldFunc
 
 // fractionalSecondFormatter returns a function that appends the first n digits
 // of a time's fractional second.
-func fractionalSecondFormatter(n int) appendTimeFieldFunc {
+func fractionalSecondFormatter(n int) timeAppender {
 	if n == 0 {
 		return literalTextFormatter("")
 	}

@@ -22,9 +22,9 @@ func downstreamTLSOperator(getProperty func(*telemetry.TLS) string) operator {
 	})
 }
 
-// newPeerCertLogOperator returns an operator that prints a property of the
-// downstream peer's certificate.
-func newPeerCertLogOperator(getProperty func(*x509.Certificate) string) operator {
+// peerCertOperator returns an operator that prints a property of the downstream
+// peer's certificate.
+func peerCertOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
 			return getProperty(c)
@@ -33,9 +33,9 @@ func newPeerCertLogOperator(getProperty func(*x509.Certificate) string) operator
 	})
 }
 
-// newPeerCertChainLogOperator returns an operator that prints a property of
-// each certificate that the downstream peer sent, separated by commas.
-func newPeerCertChainLogOperator(getProperty func(*x509.Certificate) string) operator {
+// peerChainOperator returns an operator that prints a property of each
+// certificate that the downstream peer sent, separated by commas.
+func peerChainOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		var all []string
 		for _, c := range t.State.PeerCertificates {

@@ -41,7 +41,7 @@ type callerCounters struct {
 func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
 	t.mu.RLock()
-	c := t.requestCountersByClient[key]
+	c := t.clients[key]
 	t.mu.RUnlock()
 	if c == nil {
 		if c = t.getOrCreateCallerCounters(key); c == nil {
@@ -65,16 +65,16 @@ func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 func (t *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.requestCountersByClient == nil {
+	if t.clients == nil {
 		return nil
 	}
-	if len(t.requestCountersByClient) >= maxCallerServicePairs && t.requestCountersByClient[key] == nil {
+	if len(t.clients) >= maxCallerServicePairs && t.clients[key] == nil {
 		key = CallerKey{"other", "other"}
 	}
-	if t.requestCountersByClient[key] == nil {
-		t.requestCountersByClient[key] = &callerCounters{}
+	if t.clients[key] == nil {
+		t.clients[key] = &callerCounters{}
 	}
-	return t.requestCountersByClient[key]
+	return t.clients[key]
 }
 
 // Callers returns the request counts for each pair of client identity and
@@ -86,8 +86,8 @@ func (t *Routes) Callers() []CallerCounts {
 		return nil
 	}
 	t.mu.RLock()
-	all := make([]CallerCounts, 0, len(t.requestCountersByClient))
-	for key, c := range t.requestCountersByClient {
+	all := make([]CallerCounts, 0, len(t.clients))
+	for key, c := range t.clients {
 		counts := CallerCounts{CallerKey: key, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load()}
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
 		if v := c.lastAuthzDecision.Load(); v != nil {

@@ -83,7 +83,7 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 	wg.Wait()
 	var counted uint64
-	for _, cell := range m.valuesByMetricAndLabels {
+	for _, cell := range m.values {
 		if cell.metricAndLabels.metricIndex == metricRequestsTotal {
 			counted += cell.sum.Load()
 		}

@@ -100,10 +100,10 @@ func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
 // A customMetricSeriesStore holds the series of all custom metrics.
 type customMetricSeriesStore struct {
 	mu     sync.Mutex
-	series map[customMetricNameAndLabels]*customMetricTimeSeries
+	series map[customKey]*customMetricTimeSeries
 }
 
-type customMetricNameAndLabels struct{ metricName, labels string }
+type customKey struct{ metricName, labels string }
 
 type customMetricTimeSeries struct {
 	metricType  stats.MetricType
@@ -117,7 +117,7 @@ type customMetricTimeSeries struct {
 // configuration defines.
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
-		id := customMetricNameAndLabels{
+		id := customKey{
 			d.name, applyLabelOverrides(d.overrideRules, nil,
 				splitCELResults(d.overrideExpressions.evaluate(r))),
 		}
@@ -133,14 +133,12 @@ func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
 	}
 }
 
-func (m *Mesh) getOrCreateCustomSeries(
-	id customMetricNameAndLabels, d *customMetric, idle time.Duration,
-) *customMetricTimeSeries {
+func (m *Mesh) getOrCreateCustomSeries(id customKey, d *customMetric, idle time.Duration) *customMetricTimeSeries {
 	now := m.opts.Now()
 	m.customMetricSeries.mu.Lock()
 	defer m.customMetricSeries.mu.Unlock()
 	if m.customMetricSeries.series == nil {
-		m.customMetricSeries.series = map[customMetricNameAndLabels]*customMetricTimeSeries{}
+		m.customMetricSeries.series = map[customKey]*customMetricTimeSeries{}
 	}
 	s := m.customMetricSeries.series[id]
 	if s == nil && len(m.customMetricSeries.series) >= m.opts.MaxSeries {
@@ -180,13 +178,13 @@ func (c *customMetricSeriesStore) removeIdleSeries(now time.Time, maxIdle time.D
 func (c *customMetricSeriesStore) writePrometheus(e *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.removeIdleSeries(now, unlimitedIdleTime)
-	all := make([]customMetricNameAndLabels, 0, len(c.series))
-	series := make(map[customMetricNameAndLabels]*customMetricTimeSeries, len(c.series))
+	all := make([]customKey, 0, len(c.series))
+	series := make(map[customKey]*customMetricTimeSeries, len(c.series))
 	for id, s := range c.series {
 		all, series[id] = append(all, id), s
 	}
 	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b customMetricNameAndLabels) int {
+	slices.SortFunc(all, func(a, b customKey) int {
 		return cmp.Or(strings.Compare(a.metricName, b.metricName), strings.Compare(a.labels, b.labels))
 	})
 	var kind stats.MetricType

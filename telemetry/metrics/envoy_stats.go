@@ -98,7 +98,7 @@ func (s *envoyStat) value() uint64 {
 // Counter returns the counter with the given name template and tag values, and
 // creates it on the first call.
 func (s *Stats) Counter(template string, values ...string) *Counter {
-	c := s.getOrCreateStat(template, values, func(st *envoyStat) { st.counter = &Counter{} }).counter
+	c := s.ensureStat(template, values, func(st *envoyStat) { st.counter = &Counter{} }).counter
 	if c == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a counter", template))
 	}
@@ -108,7 +108,7 @@ func (s *Stats) Counter(template string, values ...string) *Counter {
 // Gauge returns the gauge with the given name template and tag values, and
 // creates it on the first call.
 func (s *Stats) Gauge(template string, values ...string) *Gauge {
-	g := s.getOrCreateStat(template, values, func(st *envoyStat) { st.gauge = &Gauge{} }).gauge
+	g := s.ensureStat(template, values, func(st *envoyStat) { st.gauge = &Gauge{} }).gauge
 	if g == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a gauge", template))
 	}
@@ -130,7 +130,7 @@ func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) 
 }
 
 func (s *Stats) registerCallbackStat(f func() uint64, monotonic bool, template string, values []string) {
-	st := s.getOrCreateStat(template, values, func(st *envoyStat) {
+	st := s.ensureStat(template, values, func(st *envoyStat) {
 		st.isCallbackMonotonic = monotonic
 		st.valueFunc.Store(&f)
 	})
@@ -152,7 +152,7 @@ func (s *Stats) Remove(tag, value string) {
 	}
 }
 
-func (s *Stats) getOrCreateStat(template string, values []string, fill func(*envoyStat)) *envoyStat {
+func (s *Stats) ensureStat(template string, values []string, fill func(*envoyStat)) *envoyStat {
 	k := template + "\x00" + strings.Join(values, "\x00")
 	s.mu.RLock()
 	st := s.statsByKey[k]

@@ -32,7 +32,7 @@ const maxExemplars = 10_000
 // is stored only if the request's span is exported, so that every exemplar
 // refers to a trace that exists. For other requests the call costs one
 // comparison.
-func (m *Mesh) recordExemplar(c *labeledMetricValue, r *telemetry.Record, d time.Duration) {
+func (m *Mesh) recordExemplar(c *metricValue, r *telemetry.Record, d time.Duration) {
 	if !r.Sampled || r.TraceID == "" {
 		return
 	}
@@ -44,8 +44,8 @@ func (m *Mesh) recordExemplar(c *labeledMetricValue, r *telemetry.Record, d time
 	}
 	v := uint64(d.Milliseconds())
 	slot := &(*list)[c.bucketIndex(v)]
-	if slot.Load() == nil && m.storedTraceExemplarCount.Add(1) > maxExemplars {
-		m.storedTraceExemplarCount.Add(-1)
+	if slot.Load() == nil && m.exemplarCount.Add(1) > maxExemplars {
+		m.exemplarCount.Add(-1)
 		return
 	}
 	// The trace ID is a substring of a longer string that also holds other
@@ -58,14 +58,14 @@ func (m *Mesh) recordExemplar(c *labeledMetricValue, r *telemetry.Record, d time
 
 // releaseExemplars discards the exemplars of the histogram c, which is being
 // deleted, so that they no longer count toward maxExemplars.
-func (m *Mesh) releaseExemplars(c *labeledMetricValue) {
+func (m *Mesh) releaseExemplars(c *metricValue) {
 	list := c.exemplars.Load()
 	if list == nil {
 		return
 	}
 	for i := range *list {
 		if (*list)[i].Swap(nil) != nil {
-			m.storedTraceExemplarCount.Add(-1)
+			m.exemplarCount.Add(-1)
 		}
 	}
 }

@@ -21,9 +21,9 @@ func (m *Mesh) WritePrometheus(w io.Writer) error { return m.writeIstioMetrics(w
 // exemplars and must be converted to OpenMetrics.
 func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	m.sweepIdleSeries(m.opts.Now())
-	var families [numStandardMetrics][]*labeledMetricValue
+	var families [numStandardMetrics][]*metricValue
 	m.mu.Lock()
-	for id, c := range m.valuesByMetricAndLabels {
+	for id, c := range m.values {
 		families[id.metricIndex] = append(families[id.metricIndex], c)
 	}
 	count := len(m.seriesByLabels)
@@ -50,11 +50,11 @@ func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	return b.Flush() // also returns the first write error
 }
 
-func writeMetricFamily(e *promWriter, metric int, family []*labeledMetricValue) {
+func writeMetricFamily(e *promWriter, metric int, family []*metricValue) {
 	if len(family) == 0 {
 		return
 	}
-	slices.SortFunc(family, func(x, y *labeledMetricValue) int {
+	slices.SortFunc(family, func(x, y *metricValue) int {
 		return cmp.Compare(x.metricAndLabels.renderedLabels, y.metricAndLabels.renderedLabels)
 	})
 	name := metricNames[metric]

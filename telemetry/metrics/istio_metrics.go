@@ -62,11 +62,11 @@ const numSeriesCacheShards = 64
 
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
 type Mesh struct {
-	opts                     MeshOptions
-	bucketBounds             [numStandardMetrics][]float64
-	seriesOverflowCount      atomic.Uint64
-	storedTraceExemplarCount atomic.Int64 // across all series
-	customMetricSeries       customMetricSeriesStore
+	opts                MeshOptions
+	bucketBounds        [numStandardMetrics][]float64
+	seriesOverflowCount atomic.Uint64
+	exemplarCount       atomic.Int64 // across all series
+	customMetricSeries  customMetricSeriesStore
 
 	seriesCacheShards [numSeriesCacheShards]seriesCacheShard
 
@@ -75,10 +75,10 @@ type Mesh struct {
 	mu             sync.RWMutex
 	seriesByLabels map[seriesID]*timeSeriesGroup
 	// The cells of all enabled metrics.
-	valuesByMetricAndLabels map[metricAndLabelsKey]*labeledMetricValue
-	statsConfigs            map[string]*statsConfig
-	overflowSeries          [numSeriesKinds]*timeSeriesGroup
-	lastIdleSweepTime       time.Time
+	values            map[valueKey]*metricValue
+	statsConfigs      map[string]*statsConfig
+	overflowSeries    [numSeriesKinds]*timeSeriesGroup
+	lastIdleSweepTime time.Time
 }
 
 type seriesCacheShard struct {
@@ -128,9 +128,9 @@ func NewMesh(o MeshOptions) *Mesh {
 	}
 	m := &Mesh{
 		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{},
-		valuesByMetricAndLabels: map[metricAndLabelsKey]*labeledMetricValue{},
-		statsConfigs:            map[string]*statsConfig{},
-		lastIdleSweepTime:       o.Now(),
+		values:            map[valueKey]*metricValue{},
+		statsConfigs:      map[string]*statsConfig{},
+		lastIdleSweepTime: o.Now(),
 	}
 	for i := range m.seriesCacheShards {
 		m.seriesCacheShards[i].entries = map[seriesKey]*seriesCacheEntry{}
@@ -187,7 +187,7 @@ func (c *Chain) ReportingInterval() time.Duration { return c.reportingInterval }
 // ObserveHTTP records one completed HTTP or gRPC request.
 func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	d, done := r.Duration.Get()
-	s := c.timeSeriesForRequest(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
+	s := c.seriesFor(r, c.Values(r), seriesKindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
 	s.valuePerMetric[0].sum.Add(1)
 	if done {
 		s.valuePerMetric[1].observe(uint64(d.Milliseconds()))
@@ -207,7 +207,7 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 // stream ends.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
-	s := c.timeSeriesForRequest(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
+	s := c.seriesFor(r, v, seriesKindGRPCMessages, 0, 0, 0, d)
 	s.valuePerMetric[0].sum.Add(requests)
 	s.valuePerMetric[1].sum.Add(responses)
 }
@@ -246,7 +246,7 @@ type Connection struct {
 // change. Call OpenTCP as soon as the source and destination workloads are
 // known, or when the connection ends if they never are.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
-	s := c.timeSeriesForRequest(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
+	s := c.seriesFor(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
 	s.updateLastUsedTime(c.meshMetrics.opts.Now().Unix())
 	s.valuePerMetric[0].sum.Add(1)
@@ -278,11 +278,11 @@ func (t *Connection) Close(r *telemetry.Record) {
 	t.filterChainMetrics.observeCustomMetrics(r)
 }
 
-// timeSeriesForRequest returns the time series in which the request or
-// connection r is counted, and creates it if necessary. For a cached series, it
-// compares one key or acquires one read lock. It does not allocate unless the
-// configuration has CEL expressions.
-func (c *Chain) timeSeriesForRequest(
+// seriesFor returns the time series in which the request or connection r is
+// counted, and creates it if necessary. For a cached series, it compares one
+// key or acquires one read lock. It does not allocate unless the configuration
+// has CEL expressions.
+func (c *Chain) seriesFor(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
 ) *timeSeriesGroup {
@@ -295,13 +295,13 @@ func (c *Chain) timeSeriesForRequest(
 	if sh == seriesKindHTTP && r.GRPC {
 		k.grpcStatus, k.isGRPC = grpc, true
 	}
-	if r.Service == nil || c.config.useHostHeaderFallback || isBlackHoleOrPassthroughCluster(r.UpstreamCluster) {
-		_, k.destinationName, _ = destinationServiceLabels(r, c.config.useHostHeaderFallback)
+	if r.Service == nil || c.config.hostFallback || isFallbackCluster(r.UpstreamCluster) {
+		_, k.destinationName, _ = destinationServiceLabels(r, c.config.hostFallback)
 	}
 	now := r.Start.Unix() + int64(d/time.Second)
 	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
 	if last := sd.lastFoundEntry.Load(); last != nil && last.key == k {
-		// The order matters; see removeIdleSeriesLocked.
+		// The order matters; see removeIdleLocked.
 		if last.markUsed(now); !last.deleted.Load() {
 			return last.timeSeriesGroup
 		}
@@ -359,13 +359,13 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	wall := m.opts.Now()
 	// No scrape has triggered a sweep.
 	if wall.Sub(m.lastIdleSweepTime) >= 10*idleSeriesSweepInterval {
-		m.removeIdleSeriesLocked(wall, unlimitedIdleTime)
+		m.removeIdleLocked(wall, unlimitedIdleTime)
 	}
 	s = m.seriesByLabels[id]
 	if s == nil {
 		if len(m.seriesByLabels) >= m.opts.MaxSeries && wall.Sub(m.lastIdleSweepTime) >= sweepIntervalAtSeriesLimit {
 			// Do not sweep on every miss, because a sweep scans all series.
-			m.removeIdleSeriesLocked(wall, highCardinalityIdleTimeout)
+			m.removeIdleLocked(wall, highCardinalityIdleTimeout)
 		}
 		if len(m.seriesByLabels) >= m.opts.MaxSeries {
 			s = m.overflowSeriesLocked(k)
@@ -437,7 +437,7 @@ func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 // each metric of the type in k.kind, such as HTTP or TCP. The label overrides
 // from the stats configuration k.config are applied.
 func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
-	labels := peerLabels(r, k.config.useHostHeaderFallback)
+	labels := peerLabels(r, k.config.hostFallback)
 	switch k.kind {
 	case seriesKindHTTP:
 		labels = append(labels, httpLabels(r)...)
@@ -463,22 +463,22 @@ func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 func (m *Mesh) newSeries(id seriesID) *timeSeriesGroup {
 	s := &timeSeriesGroup{}
 	for i, metric := range metricsByTrafficType[id.kind] {
-		s.valuePerMetric[i] = m.getOrCreateMetricValueLocked(metricAndLabelsKey{metric, id.labelTextPerMetric[i]})
+		s.valuePerMetric[i] = m.ensureValueLocked(valueKey{metric, id.labelTextPerMetric[i]})
 		s.valuePerMetric[i].refCount++
 	}
 	return s
 }
 
-func (m *Mesh) getOrCreateMetricValueLocked(id metricAndLabelsKey) *labeledMetricValue {
-	if c := m.valuesByMetricAndLabels[id]; c != nil {
+func (m *Mesh) ensureValueLocked(id valueKey) *metricValue {
+	if c := m.values[id]; c != nil {
 		return c
 	}
-	c := &labeledMetricValue{metricAndLabels: id}
+	c := &metricValue{metricAndLabels: id}
 	if isHistogram(id.metricIndex) {
 		c.histogram = newHistogram(m.bucketBounds[id.metricIndex])
 	}
 	if id.renderedLabels != droppedMetricMarker {
-		m.valuesByMetricAndLabels[id] = c
+		m.values[id] = c
 	}
 	return c
 }
@@ -534,10 +534,9 @@ const idleSeriesSweepInterval = time.Minute
 // last samples.
 const highCardinalityIdleTimeout = 10 * time.Minute
 
-// unlimitedIdleTime is the maximum duration. Passing it to
-// removeIdleSeriesLocked disables that function's additional limit on idle
-// time. Each time series is then removed only after its configured idle
-// timeout.
+// unlimitedIdleTime is the maximum duration. Passing it to removeIdleLocked
+// disables that function's additional limit on idle time. Each time series is
+// then removed only after its configured idle timeout.
 const unlimitedIdleTime time.Duration = math.MaxInt64
 
 func (m *Mesh) sweepIdleSeries(now time.Time) {
@@ -546,15 +545,15 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 	switch {
 	case now.Sub(m.lastIdleSweepTime) < idleSeriesSweepInterval:
 	case len(m.seriesByLabels) > m.opts.MaxSeries/2:
-		m.removeIdleSeriesLocked(now, highCardinalityIdleTimeout)
+		m.removeIdleLocked(now, highCardinalityIdleTimeout)
 	default:
-		m.removeIdleSeriesLocked(now, unlimitedIdleTime)
+		m.removeIdleLocked(now, unlimitedIdleTime)
 	}
 }
 
-// removeIdleSeriesLocked removes each time series that has been unused for
-// longer than maxIdle or its configured idle timeout, whichever is shorter. The
-// caller must hold m.mu for writing.
+// removeIdleLocked removes each time series that has been unused for longer
+// than maxIdle or its configured idle timeout, whichever is shorter. The caller
+// must hold m.mu for writing.
 //
 // It also removes cache entries that have not been used since the previous
 // call. Entries are removed sooner than series because each keeps its stats
@@ -570,7 +569,7 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 //     series as used and then checks its deleted flag. This function sets the
 //     deleted flag and then checks for use again. At least one side sees the
 //     other's write.
-func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
+func (m *Mesh) removeIdleLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachCacheShard(func(sh *seriesCacheShard) {
@@ -598,7 +597,7 @@ func (m *Mesh) removeIdleSeriesLocked(now time.Time, maxIdle time.Duration) {
 		for _, c := range s.valuePerMetric[:len(metricsByTrafficType[id.kind])] {
 			if c.refCount--; c.refCount == 0 {
 				m.releaseExemplars(c)
-				delete(m.valuesByMetricAndLabels, c.metricAndLabels)
+				delete(m.values, c.metricAndLabels)
 			}
 		}
 	}

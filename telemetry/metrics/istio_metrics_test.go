@@ -387,7 +387,7 @@ func TestCacheLookupIgnoresRemovedTimeSeries(t *testing.T) {
 		i++
 	}
 	in, found := &m.seriesCacheShards[i], m.seriesCacheShards[i].lastFoundEntry.Load()
-	m.removeIdleSeriesLocked(testStartTime.Add(time.Hour), highCardinalityIdleTimeout)
+	m.removeIdleLocked(testStartTime.Add(time.Hour), highCardinalityIdleTimeout)
 	if in.lastFoundEntry.Load() != nil || len(m.seriesByLabels) != 0 {
 		t.Fatal("an idle series is still cached, want it removed")
 	}
@@ -418,7 +418,7 @@ func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	for range 20 {
 		_ = renderMetrics(t, m)
 		m.mu.Lock()
-		m.removeIdleSeriesLocked(time.Now(), highCardinalityIdleTimeout)
+		m.removeIdleLocked(time.Now(), highCardinalityIdleTimeout)
 		m.mu.Unlock()
 	}
 	wg.Wait()

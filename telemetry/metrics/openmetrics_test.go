@@ -147,12 +147,12 @@ func TestExemplarsAreBounded(t *testing.T) {
 			c.ObserveHTTP(&x)
 		}
 	}
-	if n := m.storedTraceExemplarCount.Load(); n != maxExemplars {
+	if n := m.exemplarCount.Load(); n != maxExemplars {
 		t.Errorf("stored %d exemplars, want %v", n, maxExemplars)
 	}
 	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)
-	if n := m.storedTraceExemplarCount.Load(); n != 0 {
+	if n := m.exemplarCount.Load(); n != 0 {
 		t.Errorf("%d exemplars remain after their series expired, want 0", n)
 	}
 }

@@ -22,11 +22,11 @@ import (
 type Routes struct {
 	countingEnabled atomic.Bool
 
-	mu                      sync.RWMutex
-	countersByRoute         map[RouteKey]*routeCounters
-	requestCountersByClient map[CallerKey]*callerCounters
-	disableWhenIdleTimer    *time.Timer
-	countingStartedAt       time.Time
+	mu                sync.RWMutex
+	countersByRoute   map[RouteKey]*routeCounters
+	clients           map[CallerKey]*callerCounters
+	idleTimer         *time.Timer
+	countingStartedAt time.Time
 }
 
 // A RouteKey identifies a route of a Service. Service and Port are those that
@@ -174,11 +174,11 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	t.mu.Lock()
 	if t.countersByRoute == nil {
 		t.countersByRoute, t.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
-		t.requestCountersByClient = map[CallerKey]*callerCounters{}
-		t.disableWhenIdleTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
+		t.clients = map[CallerKey]*callerCounters{}
+		t.idleTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
 		t.countingEnabled.Store(true)
 	} else {
-		t.disableWhenIdleTimer.Reset(routeCountingIdleTimeout)
+		t.idleTimer.Reset(routeCountingIdleTimeout)
 	}
 	all := maps.Clone(t.countersByRoute)
 	since = t.countingStartedAt
@@ -210,5 +210,5 @@ func (t *Routes) stopCounting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.countingEnabled.Store(false)
-	t.countersByRoute, t.requestCountersByClient = nil, nil
+	t.countersByRoute, t.clients = nil, nil
 }

@@ -128,7 +128,7 @@ func destinationServiceLabels(r *telemetry.Record, hostFallback bool) (host, nam
 		host, name = r.Authority, r.Authority
 	}
 	switch {
-	case isBlackHoleOrPassthroughCluster(r.UpstreamCluster):
+	case isFallbackCluster(r.UpstreamCluster):
 		name = r.UpstreamCluster
 	case r.RouteName == "block_all":
 		name = "BlackHoleCluster"
@@ -146,7 +146,7 @@ func destinationServiceLabels(r *telemetry.Record, hostFallback bool) (host, nam
 	return host, name, namespace
 }
 
-func isBlackHoleOrPassthroughCluster(name string) bool {
+func isFallbackCluster(name string) bool {
 	switch name {
 	case "BlackHoleCluster", "PassthroughCluster", "InboundPassthroughCluster", "InboundPassthroughClusterIpv4",
 		"InboundPassthroughClusterIpv6":

@@ -67,10 +67,10 @@ type statsConfig struct {
 	// expressions holds the CEL expressions that are evaluated for each record.
 	expressions   celExpressionList
 	customMetrics []*customMetric
-	// useHostHeaderFallback enables the use of the Host header for
-	// destination_service if the control plane names no service.
-	useHostHeaderFallback bool
-	seriesIdleTimeout     time.Duration // 0 means MeshOptions.Idle
+	// hostFallback enables the use of the Host header for destination_service
+	// if the control plane names no service.
+	hostFallback      bool
+	seriesIdleTimeout time.Duration // 0 means MeshOptions.Idle
 }
 
 // A metricOverrideRule is the compiled form of one MetricConfig, which drops a
@@ -108,7 +108,7 @@ type labelPair struct{ name, value string }
 func compileStatsConfig(
 	c *stats.PluginConfig, env *cel.Env,
 ) (p *statsConfig, interval time.Duration, unsupported []string) {
-	p = &statsConfig{useHostHeaderFallback: !c.GetDisableHostHeaderFallback()}
+	p = &statsConfig{hostFallback: !c.GetDisableHostHeaderFallback()}
 	report := func(f string, args ...any) { unsupported = append(unsupported, fmt.Sprintf(f, args...)) }
 
 	interval = defaultReportingInterval
@@ -138,7 +138,7 @@ func compileStatsConfig(
 	}
 	p.groupMetricsByLabelSet()
 	p.deduplicationKey = fmt.Sprintf("%#v %q %v %v %v", p.overrideRules, p.expressions.sourceStrings(), p.customMetrics,
-		p.useHostHeaderFallback, p.seriesIdleTimeout)
+		p.hostFallback, p.seriesIdleTimeout)
 	return p, interval, unsupported
 }
 

@@ -67,7 +67,7 @@ const droppedMetricMarker = "dropped"
 // request metrics, for all requests or connections that have the same labels.
 // It is removed after it has been unused for its idle timeout.
 type timeSeriesGroup struct {
-	valuePerMetric [4]*labeledMetricValue
+	valuePerMetric [4]*metricValue
 	isOverflow     bool        // counts requests beyond MaxSeries
 	deleted        atomic.Bool // expired and removed by a sweep
 
@@ -76,25 +76,24 @@ type timeSeriesGroup struct {
 	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
 }
 
-// A metricAndLabelsKey identifies a [labeledMetricValue] as Prometheus does, by
-// its metric and labels.
-type metricAndLabelsKey struct {
+// A valueKey identifies a [metricValue] as Prometheus does, by its metric and
+// labels.
+type valueKey struct {
 	metricIndex    int
 	renderedLabels string // as returned by renderLabels
 }
 
-// A labeledMetricValue is one Prometheus time series: the counter or histogram
-// of one metric for one set of labels.
+// A metricValue is one Prometheus time series: the counter or histogram of one
+// metric for one set of labels.
 //
 // It is reference-counted, because several [timeSeriesGroup] values can share
 // it. For example, if response_code is removed from only this metric, requests
-// with status 200 and 404 have different groups but the same
-// labeledMetricValue. It is kept until the last of them expires, so its value
-// never decreases.
-type labeledMetricValue struct {
-	histogram                          // a counter uses only the sum
-	metricAndLabels metricAndLabelsKey // not exported if labels is droppedMetricMarker
-	refCount        int                // series using the cell; guarded by Mesh.mu
+// with status 200 and 404 have different groups but the same metricValue. It is
+// kept until the last of them expires, so its value never decreases.
+type metricValue struct {
+	histogram                // a counter uses only the sum
+	metricAndLabels valueKey // not exported if labels is droppedMetricMarker
+	refCount        int      // series using the cell; guarded by Mesh.mu
 
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }

@@ -58,9 +58,9 @@ type Watcher struct {
 	requestQueue        chan *Request
 	droppedRequestCount atomic.Uint64
 
-	mu                        sync.Mutex
-	rateWindowStart           time.Time
-	requestsInRateLimitWindow int
+	mu              sync.Mutex
+	rateWindowStart time.Time
+	windowCount     int
 }
 
 // Watch subscribes to the requests that match f. The caller must close the
@@ -144,10 +144,10 @@ func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now.Sub(w.rateWindowStart) >= time.Second {
-		w.rateWindowStart, w.requestsInRateLimitWindow = now, 0
+		w.rateWindowStart, w.windowCount = now, 0
 	}
-	w.requestsInRateLimitWindow++
-	return w.requestsInRateLimitWindow <= PerSecond
+	w.windowCount++
+	return w.windowCount <= PerSecond
 }
 
 // truncatedCopy returns a copy of at most maxSummaryFieldBytes of s. It copies

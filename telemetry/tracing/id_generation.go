@@ -101,12 +101,12 @@ func randomNonZeroID() uint64 {
 }
 
 // parseIDsFromTraceparent sets the numeric trace ID and span ID of a root span.
-// It parses them from c.pregeneratedTraceparent, the traceparent header value
-// that was generated for the span.
+// It parses them from c.cachedTraceparent, the traceparent header value that
+// was generated for the span.
 func (c *spanContext) parseIDsFromTraceparent() {
-	c.traceIDHigh, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDOffset:traceparentTraceIDLowOffset])
-	c.traceIDLow, _ = parseHex64(c.pregeneratedTraceparent[traceparentTraceIDLowOffset : traceparentSpanIDOffset-1])
-	c.id, _ = parseHex64(c.pregeneratedTraceparent[traceparentSpanIDOffset:traceparentSpanIDEnd])
+	c.traceIDHigh, _ = parseHex64(c.cachedTraceparent[traceparentTraceIDOffset:traceparentTraceIDLowOffset])
+	c.traceIDLow, _ = parseHex64(c.cachedTraceparent[traceparentTraceIDLowOffset : traceparentSpanIDOffset-1])
+	c.id, _ = parseHex64(c.cachedTraceparent[traceparentSpanIDOffset:traceparentSpanIDEnd])
 }
 
 // putHex64 writes v to the first 16 bytes of dst as hexadecimal digits.

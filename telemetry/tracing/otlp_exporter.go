@@ -42,7 +42,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 	if err != nil {
 		return nil, fmt.Errorf("resource_detectors: %w", err)
 	}
-	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.collectorClientOptions())
+	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.clientOptions())
 	if err != nil {
 		return nil, err
 	}

@@ -52,19 +52,19 @@ type spanContext struct {
 	usesB3SingleHeader      bool // B3 was received, and is sent, as one header
 	traceState              string
 	hasOrphanedTracestate   bool // tracestate without a valid traceparent
-	// pregeneratedTraceparent holds the IDs of a new root span as a
-	// pregenerated traceparent value; see id_generation.go. It is empty if the
-	// IDs are stored only as numbers. If it is set, the numeric IDs are filled
-	// in only when the span is sampled.
-	pregeneratedTraceparent string
+	// cachedTraceparent holds the IDs of a new root span as a pregenerated
+	// traceparent value; see id_generation.go. It is empty if the IDs are
+	// stored only as numbers. If it is set, the numeric IDs are filled in only
+	// when the span is sampled.
+	cachedTraceparent string
 }
 
 func (c *spanContext) isValid() bool { return c.traceIDHigh|c.traceIDLow != 0 && c.id != 0 }
 
 // traceID returns the trace ID as 16 or 32 hexadecimal digits.
 func (c *spanContext) traceID() string {
-	if c.pregeneratedTraceparent != "" {
-		return c.pregeneratedTraceparent[traceparentTraceIDOffset : traceparentSpanIDOffset-1]
+	if c.cachedTraceparent != "" {
+		return c.cachedTraceparent[traceparentTraceIDOffset : traceparentSpanIDOffset-1]
 	}
 	if c.traceIDHigh == 0 {
 		return formatHex64(c.traceIDLow)
@@ -74,8 +74,8 @@ func (c *spanContext) traceID() string {
 
 // spanID returns the span ID as 16 hexadecimal digits.
 func (c *spanContext) spanID() string {
-	if c.pregeneratedTraceparent != "" {
-		return c.pregeneratedTraceparent[traceparentSpanIDOffset:traceparentSpanIDEnd]
+	if c.cachedTraceparent != "" {
+		return c.cachedTraceparent[traceparentSpanIDOffset:traceparentSpanIDEnd]
 	}
 	return formatHex64(c.id)
 }
@@ -268,16 +268,16 @@ func extractW3C(h telemetry.Headers) (in incomingTraceContext) {
 
 func injectW3C(c Carrier, s *spanContext) {
 	switch {
-	case s.pregeneratedTraceparent == "":
+	case s.cachedTraceparent == "":
 		flags := "00"
 		if s.sampled {
 			flags = "01"
 		}
 		c.Set(Traceparent, "00-"+formatHex64(s.traceIDHigh)+formatHex64(s.traceIDLow)+"-"+formatHex64(s.id)+"-"+flags)
 	case s.sampled:
-		c.Set(Traceparent, s.pregeneratedTraceparent[:traceparentSpanIDEnd]+"-01")
+		c.Set(Traceparent, s.cachedTraceparent[:traceparentSpanIDEnd]+"-01")
 	default:
-		c.Set(Traceparent, s.pregeneratedTraceparent)
+		c.Set(Traceparent, s.cachedTraceparent)
 	}
 }
 

@@ -48,9 +48,8 @@ type Options struct {
 	Log *slog.Logger
 }
 
-// collectorClientOptions returns the options for creating a client for a
-// collector.
-func (o *Options) collectorClientOptions() httpservice.Options {
+// clientOptions returns the options for creating a client for a collector.
+func (o *Options) clientOptions() httpservice.Options {
 	return httpservice.Options{Dial: o.Dial, Format: o.Format}
 }
 

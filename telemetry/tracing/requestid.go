@@ -28,7 +28,7 @@ const (
 	traceReasonDigitIndex = 14 // the UUID's version digit: "xxxxxxxx-xxxx-4xxx-…"
 )
 
-var uuidCharForSamplingDecision = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
+var samplingChar = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
 
 // rngPool holds the random number generators for request IDs, about one per
 // CPU. They are ChaCha8 generators seeded from crypto/rand.
@@ -117,7 +117,7 @@ func ReasonOf(id string) Reason {
 		return NotTraced
 	}
 	for r := Sampled; r <= ClientForced; r++ {
-		if id[traceReasonDigitIndex] == uuidCharForSamplingDecision[r] {
+		if id[traceReasonDigitIndex] == samplingChar[r] {
 			return r
 		}
 	}
@@ -127,10 +127,10 @@ func ReasonOf(id string) Reason {
 // WithReason returns id with the tracing decision r encoded in it. It returns
 // id unchanged if id does not have the length of a UUID.
 func WithReason(id string, r Reason) string {
-	if len(id) != uuidLength || id[traceReasonDigitIndex] == uuidCharForSamplingDecision[r] {
+	if len(id) != uuidLength || id[traceReasonDigitIndex] == samplingChar[r] {
 		return id
 	}
-	return id[:traceReasonDigitIndex] + string(uuidCharForSamplingDecision[r]) + id[traceReasonDigitIndex+1:]
+	return id[:traceReasonDigitIndex] + string(samplingChar[r]) + id[traceReasonDigitIndex+1:]
 }
 
 // hexDigitValues maps each hexadecimal digit to its value, and every other byte

@@ -42,12 +42,12 @@ type Tracer struct {
 	operationNameFormat                             *format.Format
 	customTags                                      []customtag.Tag
 
-	propagation                propagationFormat
-	propagationDisabled        bool
-	addsVerboseEvents          bool
-	traceID128Bit              bool
-	traceIDsStartWithTimestamp bool
-	sharedSpanContext          bool
+	propagation         propagationFormat
+	propagationDisabled bool
+	addsVerboseEvents   bool
+	traceID128Bit       bool
+	timestampIDs        bool
+	sharedSpanContext   bool
 
 	rootSpansPerMinute uint32 // 0 means no limit
 }
@@ -136,7 +136,7 @@ func (t *Tracer) applyProviderConfig(c *tracev3.Tracing_Http, report func(string
 		if z.GetTraceContextOption() == tracev3.ZipkinConfig_USE_B3_WITH_W3C_PROPAGATION {
 			t.propagation = propagateB3AndW3C
 		}
-		t.traceID128Bit, t.traceIDsStartWithTimestamp = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
+		t.traceID128Bit, t.timestampIDs = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
 		// Envoy's default is true.
 		t.sharedSpanContext = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue()
 		if z.GetSplitSpansForRequest() {
@@ -274,7 +274,7 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.spanContext.sampled = t.exporter.tracesPerMinuteLimiter.shouldSample(t.rootSpansPerMinute, time.Now(),
 			s.spanContext.traceIDLow)
 	}
-	if s.spanContext.sampled && s.spanContext.pregeneratedTraceparent != "" {
+	if s.spanContext.sampled && s.spanContext.cachedTraceparent != "" {
 		s.spanContext.parseIDsFromTraceparent()
 	}
 	return s
@@ -300,11 +300,11 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingTraceContext {
 }
 
 func (t *Tracer) newRootContext() spanContext {
-	if t.traceID128Bit && !t.traceIDsStartWithTimestamp {
+	if t.traceID128Bit && !t.timestampIDs {
 		if t.propagation == propagateW3C {
-			return spanContext{pregeneratedTraceparent: otelRootSpanIDPool.nextID()}
+			return spanContext{cachedTraceparent: otelRootSpanIDPool.nextID()}
 		}
-		return spanContext{pregeneratedTraceparent: zipkinRootSpanIDPool.nextID()}
+		return spanContext{cachedTraceparent: zipkinRootSpanIDPool.nextID()}
 	}
 	c := spanContext{traceIDLow: randomNonZeroID()}
 	c.id = c.traceIDLow // as in Envoy's Zipkin tracer
@@ -314,7 +314,7 @@ func (t *Tracer) newRootContext() spanContext {
 	if t.traceID128Bit {
 		c.traceIDHigh = randomNonZeroID()
 	}
-	if t.traceIDsStartWithTimestamp {
+	if t.timestampIDs {
 		stamp := uint64(time.Now().Unix()) << 32
 		if t.traceID128Bit {
 			c.traceIDHigh = stamp | c.traceIDHigh&0xffffffff

@@ -30,7 +30,7 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 	var c *httpservice.Client
 	var err error
 	if s := config.GetCollectorService(); s != nil {
-		if c, err = httpservice.New(s, o.collectorClientOptions()); err != nil {
+		if c, err = httpservice.New(s, o.clientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_service.%w", err)
 		}
 	} else {
@@ -39,7 +39,7 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 			return nil, errors.New("collector_cluster is empty")
 		}
 		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(),
-			o.collectorClientOptions()); err != nil {
+			o.clientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}

@@ -74,7 +74,7 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 }
 
 func randomRootSpanContext() spanContext {
-	c := spanContext{pregeneratedTraceparent: zipkinRootSpanIDPool.nextID()}
+	c := spanContext{cachedTraceparent: zipkinRootSpanIDPool.nextID()}
 	c.parseIDsFromTraceparent()
 	return c
 }

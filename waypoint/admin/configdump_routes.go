@@ -17,7 +17,7 @@ import (
 // nearly all of a waypoint's routes are inline. There is one entry per HTTP
 // connection manager, so the same route configuration name can appear more than
 // once.
-func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
+func (s *Server) buildRoutesDump(includeName nameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
 	for _, e := range s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
@@ -32,7 +32,7 @@ func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 	}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeRoute), includeName) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
-			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		r.VersionInfo, r.RouteConfig = lastAcceptedXDSVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
@@ -43,7 +43,7 @@ func (s *Server) buildRoutesDump(includeName resourceNameFilter) proto.Message {
 // inlineRoutes returns the route configurations that are inline in the listener
 // l, in filter chain order. It omits those for whose name includeName returns
 // false.
-func inlineRoutes(l *listenerv3.Listener, includeName resourceNameFilter) []*anypb.Any {
+func inlineRoutes(l *listenerv3.Listener, includeName nameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {

@@ -16,9 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// A resourceNameFilter reports whether the resource with the given name should
-// be included in the config dump (name_regex).
-type resourceNameFilter func(name string) bool
+// A nameFilter reports whether the resource with the given name should be
+// included in the config dump (name_regex).
+type nameFilter func(name string) bool
 
 // A configDumpSection is one section of the config dump. It is built on demand,
 // because the section for 10,000 clusters takes half a second.
@@ -30,8 +30,8 @@ type configDumpSection struct {
 // configDumpSections returns the sections of the config dump in Envoy's order.
 // It includes empty sections, because istioctl fails if one is missing. The
 // endpoints section is included only if includeEDS is true.
-func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) []configDumpSection {
-	of := func(kind proto.Message, build func(resourceNameFilter) proto.Message) configDumpSection {
+func (s *Server) configDumpSections(names nameFilter, includeEDS bool) []configDumpSection {
+	of := func(kind proto.Message, build func(nameFilter) proto.Message) configDumpSection {
 		return configDumpSection{kind.ProtoReflect().Descriptor(), func() proto.Message { return build(names) }}
 	}
 	all := []configDumpSection{
@@ -44,7 +44,7 @@ func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) [
 	}
 	return append(all,
 		of(&adminv3.ListenersConfigDump{}, s.buildListenersDump),
-		of(&adminv3.ScopedRoutesConfigDump{}, func(resourceNameFilter) proto.Message {
+		of(&adminv3.ScopedRoutesConfigDump{}, func(nameFilter) proto.Message {
 			return &adminv3.ScopedRoutesConfigDump{}
 		}),
 		of(&adminv3.RoutesConfigDump{}, s.buildRoutesDump),
@@ -54,7 +54,7 @@ func (s *Server) configDumpSections(names resourceNameFilter, includeEDS bool) [
 
 // buildBootstrapDump builds an Envoy bootstrap configuration that describes the
 // proxy, which receives all resources through delta ADS.
-func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
+func (s *Server) buildBootstrapDump(nameFilter) proto.Message {
 	ads := &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
 		ResourceApiVersion:    corev3.ApiVersion_V3,
@@ -77,12 +77,12 @@ func (s *Server) buildBootstrapDump(resourceNameFilter) proto.Message {
 	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.dataSources.StartTime())}
 }
 
-func (s *Server) buildClustersDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildClustersDump(names nameFilter) proto.Message {
 	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
-			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.Cluster = lastAcceptedXDSVersion(e)
 		// istioctl assumes that every active cluster has a resource.
@@ -102,11 +102,11 @@ func (s *Server) isClusterWarming(name string) bool {
 	return c == nil || !c.Config().Warm
 }
 
-func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildECDSDump(names nameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
-			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		f.VersionInfo, f.EcdsFilter = lastAcceptedXDSVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
@@ -116,11 +116,11 @@ func (s *Server) buildECDSDump(names resourceNameFilter) proto.Message {
 
 // buildEndpointsDump builds the endpoints section of the config dump from the
 // EDS resources and the clusters' inline assignments.
-func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildEndpointsDump(names nameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			ErrorState: toUpdateFailureStateProto(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.EndpointConfig = lastAcceptedXDSVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
@@ -141,12 +141,12 @@ func (s *Server) buildEndpointsDump(names resourceNameFilter) proto.Message {
 	return d
 }
 
-func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildListenersDump(names nameFilter) proto.Message {
 	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		l := &adminv3.ListenersConfigDump_DynamicListener{
-			Name: e.Name, ErrorState: toUpdateFailureStateProto(e.Failure),
+			Name: e.Name, ErrorState: failureState(e.Failure),
 		}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
@@ -159,7 +159,7 @@ func (s *Server) buildListenersDump(names resourceNameFilter) proto.Message {
 	return d
 }
 
-func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
+func (s *Server) buildSecretsDump(names nameFilter) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
 	for _, sec := range s.dataSources.CertificateStore().Secrets() {
 		if !names(sec.Name) {
@@ -185,7 +185,7 @@ func (s *Server) buildSecretsDump(names resourceNameFilter) proto.Message {
 	return d
 }
 
-func filterXDSEntries(snap xdsclient.TypeSnapshot, names resourceNameFilter) []xdsclient.Entry {
+func filterXDSEntries(snap xdsclient.TypeSnapshot, names nameFilter) []xdsclient.Entry {
 	return slices.DeleteFunc(snap.Entries, func(e xdsclient.Entry) bool { return !names(e.Name) })
 }
 
@@ -199,9 +199,9 @@ func lastAcceptedXDSVersion(e xdsclient.Entry) (version string, resource *anypb.
 	return e.Accepted.Version, redactResource(e.Accepted.Any())
 }
 
-// toUpdateFailureStateProto describes the rejected update f for the config
-// dump. It returns nil if f is nil.
-func toUpdateFailureStateProto(f *xdsclient.Failure) *adminv3.UpdateFailureState {
+// failureState describes the rejected update f for the config dump. It returns
+// nil if f is nil.
+func failureState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil
 	}

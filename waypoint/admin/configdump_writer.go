@@ -89,16 +89,16 @@ func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	d.writeIndented(b, prefix)
 }
 
-// repeatedFieldBytesByNumber holds the serialized elements of a message's
-// repeated fields, by field number.
-type repeatedFieldBytesByNumber map[protowire.Number][][]byte
+// repeatedFields holds the serialized elements of a message's repeated fields,
+// by field number.
+type repeatedFields map[protowire.Number][][]byte
 
 // writeLargeAny writes a large google.protobuf.Any as JSON. To limit memory
 // use, it decodes the elements of repeated fields one at a time. emptyMsg must
 // be an empty message of the type that the Any contains; the remaining fields
 // are decoded into it.
 func (d *configDumpWriter) writeLargeAny(a *anypb.Any, emptyMsg protoreflect.Message, prefix string) {
-	lists := repeatedFieldBytesByNumber{}
+	lists := repeatedFields{}
 	err := config.ForEachWireField(a.GetValue(), func(f config.SerializedProtoField) {
 		if fd := emptyMsg.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
 			lists[f.Number] = append(lists[f.Number], f.Value)
@@ -121,7 +121,7 @@ func (d *configDumpWriter) decodeMessage(raw []byte, into protoreflect.Message) 
 // memory, lists holds their serialized elements. If typeURL is not empty, the
 // object is written as a google.protobuf.Any of that type.
 func (d *configDumpWriter) writeJSONObject(
-	typeURL string, m protoreflect.Message, lists repeatedFieldBytesByNumber, prefix string,
+	typeURL string, m protoreflect.Message, lists repeatedFields, prefix string,
 ) {
 	inner, comma := prefix+jsonIndent, ""
 	member := func(name string) {

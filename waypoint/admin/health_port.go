@@ -35,9 +35,9 @@ func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		// Traffic begins after this probe, possibly before a running "waypoint
 		// top" has connected to the new pod. Count routes for its usual 30
 		// seconds, so that top misses no request during a rollout.
-		s.onFirstSuccessfulReadinessProbe.Do(func() { s.dataSources.MetricsRegistry().Routes.Snapshot() })
+		s.onFirstReady.Do(func() { s.dataSources.MetricsRegistry().Routes.Snapshot() })
 	}
-	if s.lastLoggedReadinessProbeMessage.Swap(line) != line {
+	if s.lastProbeMessage.Swap(line) != line {
 		s.log.Log(context.Background(), level, line)
 	}
 }

@@ -68,10 +68,10 @@ func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Rege
 // megabytes of text.
 type seriesFilterWriter struct {
 	http.ResponseWriter
-	pattern                 *regexp.Regexp
-	partialLine             []byte
-	pendingCommentLines     []byte // held until a series of the family matches
-	lastLineWasMetricSample bool
+	pattern             *regexp.Regexp
+	partialLine         []byte
+	pendingCommentLines []byte // held until a series of the family matches
+	afterSample         bool
 }
 
 // Write forwards the lines in b that pass the series filter to the underlying
@@ -96,14 +96,14 @@ func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 // matches.
 func (f *seriesFilterWriter) filterLine(line []byte) (err error) {
 	if line[0] == '#' {
-		if f.lastLineWasMetricSample {
+		if f.afterSample {
 			f.pendingCommentLines = f.pendingCommentLines[:0]
 		}
-		f.lastLineWasMetricSample = false
+		f.afterSample = false
 		f.pendingCommentLines = append(f.pendingCommentLines, line...)
 		return nil
 	}
-	f.lastLineWasMetricSample = true
+	f.afterSample = true
 	if f.pattern.Match(line[:max(bytes.LastIndexByte(line, ' '), 0)]) {
 		_, err = f.ResponseWriter.Write(append(f.pendingCommentLines, line...))
 		f.pendingCommentLines = f.pendingCommentLines[:0]

@@ -31,10 +31,10 @@ type Proxy interface {
 	Clusters() *cluster.Manager
 	MetricsRegistry() *metrics.Registry
 
-	// CompiledConfig returns the active configuration. UnsupportedConfigReport
-	// returns the report of unsupported configuration.
+	// CompiledConfig returns the active configuration. ConfigReport returns the
+	// report of unsupported configuration.
 	CompiledConfig() *compiled.Config
-	UnsupportedConfigReport() *config.UnsupportedConfigReport
+	ConfigReport() *config.Report
 	// Problems returns the current problems of the proxy itself. FailureLog
 	// returns the log of failed requests and their causes. Tap returns the live
 	// stream of completed requests.

@@ -47,7 +47,7 @@ func FuzzQueries(f *testing.F) {
 		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
 	}
 	f.Cleanup(empty.clusters.Close)
-	empty.unsupportedConfigReport.Store(&config.UnsupportedConfigReport{})
+	empty.unsupportedConfigReport.Store(&config.Report{})
 	h := New(empty.adminDataSources(), Options{Logger: logger}).adminHandler()
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)

@@ -21,7 +21,7 @@ type RecentResponse struct {
 	// Requests lists the latest unsuccessful requests, newest first.
 	Requests []*TapStreamMessage `json:"requests"`
 	// Replicas is set only in a response that merges several replicas.
-	Replicas *ReplicaQuerySummary `json:"replicas,omitempty"`
+	Replicas *ReplicaSummary `json:"replicas,omitempty"`
 }
 
 // parseRecentQuery returns the filter of a request to /recent, and the number

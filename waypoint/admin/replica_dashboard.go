@@ -16,7 +16,7 @@ type MultiReplicaDataSource interface {
 	// WaypointName returns the waypoint's name.
 	WaypointName() string
 	// MergedTopSnapshot returns the merged /top response.
-	MergedTopSnapshot(ctx context.Context) *TopEndpointResponse
+	MergedTopSnapshot(ctx context.Context) *TopResponse
 	// GetFromAllPods sends a GET request for path to every pod and returns the
 	// responses by pod name.
 	GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error)
@@ -27,16 +27,16 @@ type MultiReplicaDataSource interface {
 	// the coverage changes, until ctx is canceled.
 	Tap(
 		ctx context.Context, filter url.Values, emit func(*TapStreamMessage) error,
-		report func(*ReplicaQuerySummary),
+		report func(*ReplicaSummary),
 	) error
 }
 
-// ReplicaQuerySummary describes how many of a waypoint's pods contributed to an
+// ReplicaSummary describes how many of a waypoint's pods contributed to an
 // admin response that combines data from all pods, and which pods are missing.
-type ReplicaQuerySummary struct {
-	IncludedPodCount        int                          `json:"covered"`
-	TotalPodCount           int                          `json:"total"`
-	PodsMissingFromResponse []ReplicaMissingFromResponse `json:"missing,omitempty"`
+type ReplicaSummary struct {
+	IncludedPodCount int                          `json:"covered"`
+	TotalPodCount    int                          `json:"total"`
+	MissingPods      []ReplicaMissingFromResponse `json:"missing,omitempty"`
 	// PodListError is set if the list of pods, and so TotalPodCount, may be out
 	// of date.
 	PodListError string `json:"error,omitempty"`
@@ -51,9 +51,9 @@ type ReplicaMissingFromResponse struct {
 
 // String returns a summary of how many replicas are included, followed by one
 // line for each missing replica.
-func (c *ReplicaQuerySummary) String() string {
+func (c *ReplicaSummary) String() string {
 	lines := []string{fmt.Sprintf("%d of %d replicas", c.IncludedPodCount, c.TotalPodCount)}
-	for _, m := range c.PodsMissingFromResponse {
+	for _, m := range c.MissingPods {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
 	}
 	if c.PodListError != "" {
@@ -123,7 +123,7 @@ func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
 	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapStreamMessage) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())
-	}, func(*ReplicaQuerySummary) {})
+	}, func(*ReplicaSummary) {})
 	if err != nil && !started {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}

@@ -53,11 +53,10 @@ func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.R
 	for _, c := range all[1:] {
 		merged.UnsupportedFields, merged.Notes = appendUnique(merged.UnsupportedFields, c.UnsupportedFields),
 			appendUnique(merged.Notes, c.Notes)
-		merged.ResourcesUsingStaleConfig, merged.FailClosedResources = appendUnique(merged.ResourcesUsingStaleConfig,
-			c.ResourcesUsingStaleConfig),
+		merged.StaleResources, merged.FailClosedResources = appendUnique(merged.StaleResources,
+			c.StaleResources),
 			appendUnique(merged.FailClosedResources, c.FailClosedResources)
-		merged.UnsupportedStartupSettings = appendUnique(merged.UnsupportedStartupSettings,
-			c.UnsupportedStartupSettings)
+		merged.StartupSettings = appendUnique(merged.StartupSettings, c.StartupSettings)
 	}
 	if r.URL.Query().Get("format") == "json" {
 		writeJSONValue(w, merged)
@@ -105,8 +104,8 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 // merge adds another replica's view of the service. All replicas share the same
 // endpoints, so the request counts are added and the worst health is kept.
 func (v *serviceStatus) merge(other *serviceStatus) {
-	v.EndpointCount, v.HealthyEndpointCount = max(v.EndpointCount, other.EndpointCount),
-		min(v.HealthyEndpointCount, other.HealthyEndpointCount)
+	v.EndpointCount, v.HealthyEndpoints = max(v.EndpointCount, other.EndpointCount),
+		min(v.HealthyEndpoints, other.HealthyEndpoints)
 	v.ConfigErrors, v.Policies = appendUnique(v.ConfigErrors, other.ConfigErrors),
 		appendUnique(v.Policies, other.Policies)
 	v.Routes = appendUnique(v.Routes, other.Routes)

@@ -14,8 +14,8 @@ import (
 type fakeTwoPodWaypoint map[string][2]string
 
 func (fakeTwoPodWaypoint) WaypointName() string { return "<waypoint>" }
-func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopEndpointResponse {
-	return &TopEndpointResponse{}
+func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopResponse {
+	return &TopResponse{}
 }
 
 func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
@@ -28,7 +28,7 @@ func (fakeTwoPodWaypoint) Recent(context.Context, url.Values, int) (*RecentRespo
 }
 
 func (fakeTwoPodWaypoint) Tap(
-	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaQuerySummary),
+	_ context.Context, _ url.Values, emit func(*TapStreamMessage) error, _ func(*ReplicaSummary),
 ) error {
 	return emit(&TapStreamMessage{Pod: "a"})
 }

@@ -32,19 +32,17 @@ type Server struct {
 	dataSources  DataSources
 	log          *slog.Logger
 	loggerLevels *loggerLevels
-	// optionalStatsMatcher selects the statistics that are exported only on
-	// request.
-	optionalStatsMatcher statsInclusionPatterns
+	// statsMatcher selects the statistics that are exported only on request.
+	statsMatcher statsInclusionPatterns
 	// healthcheckFailed is set by POST /healthcheck/fail.
 	healthcheckFailed atomic.Bool
-	// lastLoggedReadinessProbeMessage is the last message logged about a
-	// readiness probe. startupDuration is the time that the proxy took to
-	// become ready, or nil until then.
-	lastLoggedReadinessProbeMessage atomic.Value
-	startupDuration                 atomic.Pointer[time.Duration]
-	// onFirstSuccessfulReadinessProbe runs at the kubelet's first successful
-	// probe.
-	onFirstSuccessfulReadinessProbe sync.Once
+	// lastProbeMessage is the last message logged about a readiness probe.
+	// startupDuration is the time that the proxy took to become ready, or nil
+	// until then.
+	lastProbeMessage atomic.Value
+	startupDuration  atomic.Pointer[time.Duration]
+	// onFirstReady runs at the kubelet's first successful probe.
+	onFirstReady sync.Once
 
 	adminPort, statusPort, healthPort, prometheusPort portServer
 }
@@ -65,7 +63,7 @@ func (s *Server) ports() []*portServer {
 func New(src DataSources, o Options) *Server {
 	s := &Server{
 		dataSources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
-		optionalStatsMatcher: newStatsMatcher(src.StatsInclusion),
+		statsMatcher: newStatsMatcher(src.StatsInclusion),
 	}
 	s.adminPort = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
 	s.statusPort = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}

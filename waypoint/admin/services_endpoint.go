@@ -18,10 +18,10 @@ import (
 type serviceStatus struct {
 	Host string `json:"host"`
 	// EndpointCount is the number of the Service's endpoints, and
-	// HealthyEndpointCount is the number that receive requests. An endpoint is
+	// HealthyEndpoints is the number that receive requests. An endpoint is
 	// counted once for each port that it serves.
-	EndpointCount        int `json:"endpoints"`
-	HealthyEndpointCount int `json:"healthy"`
+	EndpointCount    int `json:"endpoints"`
+	HealthyEndpoints int `json:"healthy"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.
 	ConfigErrors []string `json:"refused,omitempty"`
 	// Skipped lists the reasons why extensions of the Service do not run.
@@ -74,9 +74,9 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 			v.addFilterChain(c, wantHost != "")
 		}
 	})
-	for _, note := range s.dataSources.UnsupportedConfigReport().Notes {
+	for _, note := range s.dataSources.ConfigReport().Notes {
 		if reason, ok := note.SkippedPlugin(); ok {
-			if v := of(note.ResourceKindAndName); v != nil {
+			if v := of(note.Resource); v != nil {
 				v.Skipped = append(v.Skipped, reason)
 			}
 		}
@@ -102,7 +102,7 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 		health := healthFlags(h)
 		v.EndpointCount++
 		if health == healthyHostFlagText {
-			v.HealthyEndpointCount++
+			v.HealthyEndpoints++
 		}
 		if details {
 			e := h.Endpoint()
@@ -146,7 +146,7 @@ func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 }
 
 func (v *serviceStatus) addPolicies(of any) {
-	if f, ok := of.(filter.FilterWithAuthzPolicies); ok {
+	if f, ok := of.(filter.PolicyHolder); ok {
 		v.Policies = append(v.Policies, f.AuthzPolicyNames()...)
 	}
 }

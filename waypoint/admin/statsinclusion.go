@@ -81,12 +81,12 @@ func (list statsInclusionPatterns) warningsForUnmatchedPatterns(
 // registerOptionalStats exports the cluster and HBONE listener statistics that
 // the inclusion patterns select.
 func (s *Server) registerOptionalStats() {
-	if len(s.optionalStatsMatcher) == 0 {
+	if len(s.statsMatcher) == 0 {
 		return
 	}
 	s.dataSources.MetricsRegistry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
 		s.collectOptionalStats(func(value uint64, isCounter bool, template string, values ...string) {
-			if s.optionalStatsMatcher.matches(envoyStatName(template, values)) {
+			if s.statsMatcher.matches(envoyStatName(template, values)) {
 				add(value, isCounter, template, values...)
 			}
 		})
@@ -116,7 +116,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		st := &c.Stats
 		counter("upstream_rq_total", st.RequestsTotal.Load())
 		gauge("upstream_rq_active", st.RequestsActive.Load())
-		gauge("upstream_rq_pending_active", st.PendingRequestsActive.Load())
+		gauge("upstream_rq_pending_active", st.PendingActive.Load())
 		counter("upstream_rq_pending_overflow", st.RequestOverflows.Load())
 		counter("upstream_rq_timeout", st.Timeouts.Load())
 		counter("upstream_rq_retry", st.RetriesTotal.Load())
@@ -143,7 +143,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		}
 		l := c.Config().CircuitBreakers
 		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
-		breaker("rq_pending_open", "remaining_pending", st.PendingRequestsActive.Load(), l.MaxPending)
+		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
 		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
 		// A retry budget's limit varies with the requests in flight.
 		if l.RetryBudget == nil {

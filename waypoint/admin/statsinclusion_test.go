@@ -42,7 +42,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 			t.Errorf("output does not contain %s:\n%s", want, text.String())
 		}
 	}
-	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
+	for _, r := range s.buildUnsupportedConfigReport().StartupSettings {
 		if strings.Contains(r.Setting, "statsInclusion") {
 			t.Errorf("stats inclusion is unexpectedly reported as unsupported: %+v", r)
 		}
@@ -93,7 +93,7 @@ func TestStatsInclusionPatterns(t *testing.T) {
 		t.Errorf("got upstream_rq_total for %d clusters, want 1", n)
 	}
 	named := map[string]bool{}
-	for _, r := range s.buildUnsupportedConfigReport().UnsupportedStartupSettings {
+	for _, r := range s.buildUnsupportedConfigReport().StartupSettings {
 		named[r.Value] = true
 	}
 	for pattern, want := range map[string]bool{

@@ -31,35 +31,35 @@ func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Req
 // are part of the public interface.
 type unsupportedConfigReport struct {
 	// Number of fields set, by class.
-	FieldCountBySupportLevel map[string]int            `json:"counts"`
-	UnsupportedFields        []config.UnsupportedField `json:"fields"`
+	FieldCounts       map[string]int            `json:"counts"`
+	UnsupportedFields []config.UnsupportedField `json:"fields"`
 	// Parts that use their last good version.
-	ResourcesUsingStaleConfig  []config.FailClosedResource    `json:"behind"`
-	FailClosedResources        []config.FailClosedResource    `json:"refusals"`
-	Notes                      []config.IgnoredSettingWarning `json:"notes"`
-	UnsupportedStartupSettings []bootstrap.SettingReport      `json:"settings"`
+	StaleResources      []config.FailClosedResource `json:"behind"`
+	FailClosedResources []config.FailClosedResource `json:"refusals"`
+	Notes               []config.Warning            `json:"notes"`
+	StartupSettings     []bootstrap.SettingReport   `json:"settings"`
 }
 
 func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
-	rep := s.dataSources.UnsupportedConfigReport()
+	rep := s.dataSources.ConfigReport()
 	c := &unsupportedConfigReport{ // encode empty lists as [], not null
-		FieldCountBySupportLevel:  map[string]int{},
-		UnsupportedFields:         append([]config.UnsupportedField{}, rep.UnsupportedFields...),
-		ResourcesUsingStaleConfig: []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
-		Notes: append([]config.IgnoredSettingWarning{}, rep.Notes...),
-		UnsupportedStartupSettings: slices.Concat([]bootstrap.SettingReport{},
+		FieldCounts:       map[string]int{},
+		UnsupportedFields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
+		StaleResources:    []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
+		Notes: append([]config.Warning{}, rep.Notes...),
+		StartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
-			s.optionalStatsMatcher.warningsForUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,
+			s.statsMatcher.warningsForUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,
 				s.collectOptionalStats)),
 	}
-	for class, n := range rep.FieldCountBySupportLevel {
+	for class, n := range rep.FieldCounts {
 		// class indexes a short array.
-		c.FieldCountBySupportLevel[xdsfields.SupportLevel(class).String()] = n
+		c.FieldCounts[xdsfields.SupportLevel(class).String()] = n
 	}
 	for _, p := range s.dataSources.Problems().ListActiveProblems() {
 		switch part := (config.FailClosedResource{KindAndName: p.AffectedScope, Reason: p.Reason}); p.Kind {
 		case problems.ConfigStale:
-			c.ResourcesUsingStaleConfig = append(c.ResourcesUsingStaleConfig, part)
+			c.StaleResources = append(c.StaleResources, part)
 		case problems.ConfigFailsClosed:
 			c.FailClosedResources = append(c.FailClosedResources, part)
 		}
@@ -72,7 +72,7 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
 	line("fields set in the active configuration, by level of support (class):")
 	for class := xdsfields.Supported; class <= xdsfields.FailClosed; class++ {
-		line("  %s\t%d", class, c.FieldCountBySupportLevel[class.String()])
+		line("  %s\t%d", class, c.FieldCounts[class.String()])
 	}
 	line("\nunsupported or ignored fields: %d", len(c.UnsupportedFields))
 	if len(c.UnsupportedFields) > 0 {
@@ -81,8 +81,8 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	for _, f := range c.UnsupportedFields {
 		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.ExampleValue)
 	}
-	line("\nresources still using their last valid version: %d", len(c.ResourcesUsingStaleConfig))
-	for _, b := range c.ResourcesUsingStaleConfig {
+	line("\nresources still using their last valid version: %d", len(c.StaleResources))
+	for _, b := range c.StaleResources {
 		line("  %s\t%s", b.KindAndName, b.Reason)
 	}
 	line("\nparts that fail closed: %d", len(c.FailClosedResources))
@@ -91,10 +91,10 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 	}
 	line("\nnotes: %d", len(c.Notes))
 	for _, n := range c.Notes {
-		line("  %s\t%s", n.ResourceKindAndName, n.Text)
+		line("  %s\t%s", n.Resource, n.Text)
 	}
-	line("\nignored settings: %d", len(c.UnsupportedStartupSettings))
-	for _, s := range c.UnsupportedStartupSettings {
+	line("\nignored settings: %d", len(c.StartupSettings))
+	for _, s := range c.StartupSettings {
 		line("  %s\t%s\t%s", s.Setting, s.Value, s.Reason)
 	}
 	_ = t.Flush() // fails only if the client disconnected

@@ -60,7 +60,7 @@ type testEnv struct {
 	compiler                *config.Compiler
 	clusters                *cluster.Manager
 	secrets                 *identity.SecretStore
-	unsupportedConfigReport atomic.Pointer[config.UnsupportedConfigReport]
+	unsupportedConfigReport atomic.Pointer[config.Report]
 	adminServer             *Server
 	log                     *testutil.Buffer
 
@@ -102,7 +102,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, m := range extra {
 		w.addResource(m)
 	}
-	w.unsupportedConfigReport.Store(&config.UnsupportedConfigReport{})
+	w.unsupportedConfigReport.Store(&config.Report{})
 	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
 	t.Cleanup(w.clusters.Close)
 	w.secrets = identity.NewStore(identity.StoreOptions{})
@@ -174,7 +174,7 @@ func (p *fakeProxy) XDSClient() *xdsclient.Client            { return p.xdsClien
 func (p *fakeProxy) CertificateStore() *identity.SecretStore { return p.secrets }
 func (p *fakeProxy) Clusters() *cluster.Manager              { return p.clusters }
 func (p *fakeProxy) MetricsRegistry() *metrics.Registry      { return p.registry }
-func (p *fakeProxy) UnsupportedConfigReport() *config.UnsupportedConfigReport {
+func (p *fakeProxy) ConfigReport() *config.Report {
 	return p.unsupportedConfigReport.Load()
 }
 func (p *fakeProxy) FailureLog() *diagnosis.Log                    { return diagnosis.NewLog(eventlog.New(nil)) }
@@ -196,12 +196,12 @@ func (p *fakeProxy) CompiledConfig() *compiled.Config {
 
 func (p *fakeProxy) Problems() *problems.Tracker {
 	return problems.New(nil, nil, func() (list []problems.Problem) {
-		for _, b := range p.UnsupportedConfigReport().UnappliedResources {
+		for _, b := range p.ConfigReport().Unapplied {
 			one := problems.Problem{
 				Kind: problems.ConfigFailsClosed, Reason: b.Reason, AffectedScope: b.Resource,
 				TrafficImpact: problems.ServesNone,
 			}
-			if b.ServesLastGoodVersion {
+			if b.ServesLastGood {
 				one.Kind, one.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
 			}
 			list = append(list, one)
@@ -302,7 +302,7 @@ func (w *testEnv) storeTestCertificates() {
 	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
 	template.KeyUsage |= x509.KeyUsageDigitalSignature
 	c := testpki.SelfSigned(template)
-	if err := errors.Join(w.secrets.SetWorkloadCertificate(c.PEM(), c.KeyPEM()),
+	if err := errors.Join(w.secrets.SetWorkloadCert(c.PEM(), c.KeyPEM()),
 		w.secrets.SetTrustAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// A TopEndpointResponse is the response of /top. It holds cumulative totals,
-// and "waypoint top" shows the difference between two snapshots. Envoy has no
-// such endpoint.
-type TopEndpointResponse struct {
+// A TopResponse is the response of /top. It holds cumulative totals, and
+// "waypoint top" shows the difference between two snapshots. Envoy has no such
+// endpoint.
+type TopResponse struct {
 	// NodeID is the xDS node ID, which contains the pod's name and namespace.
 	NodeID string `json:"node"`
 	// TakenAt is the time of the snapshot. CountingSince is when the counting
 	// of requests per route began. Policies and failures are counted from
 	// startup.
-	TakenAt              time.Time             `json:"at"`
-	CountingSince        time.Time             `json:"since"`
-	RouteCounts          []metrics.RouteCounts `json:"routes"`
-	PolicyDecisionCounts []PolicyDecisionCount `json:"policies"`
+	TakenAt       time.Time             `json:"at"`
+	CountingSince time.Time             `json:"since"`
+	RouteCounts   []metrics.RouteCounts `json:"routes"`
+	Decisions     []DecisionCount       `json:"policies"`
 	// CallerCounts are the counts by caller and Service, for the same period as
 	// Routes.
 	CallerCounts []metrics.CallerCounts `json:"callers,omitempty"`
-	// ClientErrorsFromBackends count the 401, 403, 404 and 429 responses that
-	// came from applications. They are not failures.
-	ClientErrorsFromBackends []diagnosis.FailureCount `json:"application_responses,omitempty"`
+	// AppClientErrors count the 401, 403, 404 and 429 responses that came from
+	// applications. They are not failures.
+	AppClientErrors []diagnosis.FailureCount `json:"application_responses,omitempty"`
 	// FailureCounts counts the failed requests and TCP sessions by cause and
 	// destination, most recent first.
 	FailureCounts []diagnosis.FailureCount `json:"failures"`
@@ -43,16 +43,15 @@ type TopEndpointResponse struct {
 	// FailureCauseDescriptions maps each cause in Failures to a short
 	// description.
 	FailureCauseDescriptions map[failures.Cause]string `json:"causes"`
-	// OngoingProxyProblems lists the ongoing problems of the waypoint itself,
-	// oldest first.
-	OngoingProxyProblems []problems.Problem `json:"problems"`
+	// Problems lists the ongoing problems of the waypoint itself, oldest first.
+	Problems []problems.Problem `json:"problems"`
 	// ServerState is the state that /ready reports. NotReadyReason explains why
 	// the waypoint is not ready.
 	ServerState    string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
 	// QueriedReplicas is set only in a response that merges several replicas.
-	QueriedReplicas *ReplicaQuerySummary `json:"replicas,omitempty"`
+	QueriedReplicas *ReplicaSummary `json:"replicas,omitempty"`
 }
 
 // ControlPlaneStatus describes the connection to istiod.
@@ -63,9 +62,9 @@ type ControlPlaneStatus struct {
 	Error string `json:"error,omitempty"`
 }
 
-// A PolicyDecisionCount is the number of times that an authorization policy
-// produced a given result. See metrics.Decisions.
-type PolicyDecisionCount struct {
+// A DecisionCount is the number of times that an authorization policy produced
+// a given result. See metrics.Decisions.
+type DecisionCount struct {
 	Policy          string `json:"policy"`
 	Action          string `json:"action"`
 	Result          string `json:"result"`
@@ -77,11 +76,11 @@ type PolicyDecisionCount struct {
 // displays. The proxy counts requests per route only on demand, and each call
 // keeps that counting enabled for another 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
-	t := TopEndpointResponse{
-		NodeID: s.dataSources.Node().GetId(), PolicyDecisionCounts: []PolicyDecisionCount{},
+	t := TopResponse{
+		NodeID: s.dataSources.Node().GetId(), Decisions: []DecisionCount{},
 		FailureCounts:            s.dataSources.FailureLog().FailureGroups(),
 		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
-		OngoingProxyProblems: s.dataSources.Problems().ListActiveProblems(),
+		Problems: s.dataSources.Problems().ListActiveProblems(),
 	}
 	log := s.dataSources.FailureLog()
 	t.Retried, t.FailedOpen = log.Retried(), log.FailedOpen()
@@ -98,14 +97,13 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		t.ControlPlane.Error = now.LastError
 	}
 	t.RouteCounts, t.CountingSince = s.dataSources.MetricsRegistry().Routes.Snapshot()
-	t.CallerCounts, t.ClientErrorsFromBackends = s.dataSources.MetricsRegistry().Routes.Callers(),
+	t.CallerCounts, t.AppClientErrors = s.dataSources.MetricsRegistry().Routes.Callers(),
 		s.dataSources.FailureLog().BackendResponseCountsByStatus()
 	if t.RouteCounts == nil {
 		t.RouteCounts = []metrics.RouteCounts{}
 	}
 	for l, n := range s.dataSources.MetricsRegistry().Decisions.All {
-		t.PolicyDecisionCounts = append(t.PolicyDecisionCounts,
-			PolicyDecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
+		t.Decisions = append(t.Decisions, DecisionCount{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
 	}
 	t.TakenAt = time.Now()
 	writeJSONValue(w, t)

@@ -48,19 +48,19 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 			return mt, nil
 		}
 	}
-	return placeholderForUnknownProtoType(), nil
+	return unknownType(), nil
 }
 
-// placeholderForUnknownProtoType returns the placeholder message type. It is
-// created on first use, because most proxies never need it.
-var placeholderForUnknownProtoType = sync.OnceValue(func() protoreflect.MessageType {
+// unknownType returns the placeholder message type. It is created on first use,
+// because most proxies never need it.
+var unknownType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{{
 			Name: proto.String("Undecoded"),
 			Field: []*descriptorpb.FieldDescriptorProto{
-				newOptionalProtoFieldDescriptor("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
-				newOptionalProtoFieldDescriptor("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
+				optionalField("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
+				optionalField("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
 			},
 		}},
 	}, nil)
@@ -70,7 +70,7 @@ var placeholderForUnknownProtoType = sync.OnceValue(func() protoreflect.MessageT
 	return placeholderProtoType{dynamicpb.NewMessageType(file.Messages().Get(0))}
 })
 
-func newOptionalProtoFieldDescriptor(
+func optionalField(
 	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
 ) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{

@@ -146,7 +146,7 @@ func (r *collectorReader) addTLS(c *compiled.Cluster, setting string, s *network
 			certificate = "file-cert:" + chain + "~" + key
 		}
 	case networking.ClientTLSSettings_ISTIO_MUTUAL:
-		certificate, roots = identity.WorkloadCertSecretName, identity.TrustBundleSecretName
+		certificate, roots = identity.WorkloadSecret, identity.TrustBundleSecretName
 		ctx.Sni = cmp.Or(ctx.Sni, meshSNI)
 		if c.Protocol == compiled.UpstreamHTTP2 {
 			common.AlpnProtocols = []string{"istio", "h2"}

@@ -51,7 +51,7 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 			b.TrustedGateways = append(b.TrustedGateways, id)
 		}
 	}
-	b.readAllowedIPsForDynamicDNS(env)
+	b.readDynamicDNSRanges(env)
 	b.ConnectionLifetime = compiled.ConnectionLifetime{
 		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
 		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
@@ -77,12 +77,12 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// readAllowedIPsForDynamicDNS reads the environment variables that limit which
-// IP addresses a dynamic DNS cluster may dial. Such a cluster resolves host
-// names that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists ranges that may
-// be dialed although they are forbidden by default, such as loopback addresses.
+// readDynamicDNSRanges reads the environment variables that limit which IP
+// addresses a dynamic DNS cluster may dial. Such a cluster resolves host names
+// that clients choose. GOWAYPOINT_DYNAMIC_DNS_ALLOW lists ranges that may be
+// dialed although they are forbidden by default, such as loopback addresses.
 // HOST_IP is the node's address, which istiod adds to the pod's environment.
-func (b *Bootstrap) readAllowedIPsForDynamicDNS(env envReader) {
+func (b *Bootstrap) readDynamicDNSRanges(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()
 	}

@@ -98,8 +98,8 @@ func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 			TrustDomain: env.getString("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
 			ServiceAccount: env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
 			KeyKind:        key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
-			RenewalGraceRatio:       env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
-			RenewalGraceRatioJitter: env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
+			RenewalGraceRatio: env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
+			GraceJitter:       env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
 		},
 	}
 	return nil

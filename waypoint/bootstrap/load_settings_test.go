@@ -115,7 +115,7 @@ func loadAndFormatBootstrap(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n",
 		id.CSR.Address, id.CSR.ServerName,
 		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.KeyKind, id.CSR.TTL,
-		id.CSR.RenewalGraceRatio, id.CSR.RenewalGraceRatioJitter, id.FileMountedCerts, id.OutputDir)
+		id.CSR.RenewalGraceRatio, id.CSR.GraceJitter, id.FileMountedCerts, id.OutputDir)
 	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain,
 		b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)

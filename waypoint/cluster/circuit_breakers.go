@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// ErrCircuitBreakerOverflow is returned when a circuit breaker rejects a
-// request, which results in a 503 with the response flag UO. The overflow has
-// already been counted in [Stats].
-var ErrCircuitBreakerOverflow = errors.New("circuit breaker overflow")
+// ErrOverflow is returned when a circuit breaker rejects a request, which
+// results in a 503 with the response flag UO. The overflow has already been
+// counted in [Stats].
+var ErrOverflow = errors.New("circuit breaker overflow")
 
 // noCircuitBreakerLimit is the value that istiod sends for a circuit breaker
 // without a limit.
@@ -37,7 +37,7 @@ func (h *Host) TryBeginRequest() bool {
 	limit := c.Config().CircuitBreakers.MaxRequests
 	if limit != noCircuitBreakerLimit {
 		// As in Envoy, a queued request counts only against max_pending_requests.
-		limit = uint32(min(int64(limit)+c.Stats.PendingRequestsActive.Load(), noCircuitBreakerLimit))
+		limit = uint32(min(int64(limit)+c.Stats.PendingActive.Load(), noCircuitBreakerLimit))
 	}
 	if !incrementWithinLimit(&c.Stats.RequestsActive, limit) {
 		c.Stats.RequestOverflows.Add(1)
@@ -83,7 +83,7 @@ func (c *Cluster) TryBeginRetry() bool {
 	limits := &c.Config().CircuitBreakers
 	limit := limits.MaxRetries
 	if b := limits.RetryBudget; b != nil {
-		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingRequestsActive.Load(), 0)
+		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingActive.Load(), 0)
 		limit = max(uint32(min(float64(active)*b.Percent/100, noCircuitBreakerLimit)), b.MinConcurrency)
 	}
 	if !incrementWithinLimit(&c.Stats.RetriesActive, limit) {
@@ -139,15 +139,13 @@ const pendingRequestPollInterval = 100 * time.Millisecond
 // reached max_connections. Whenever a connection may have become free, it calls
 // the given function to try to acquire a stream. It returns the first result
 // other than errMaxConnectionsReached. If max_pending_requests are already
-// waiting, it returns [ErrCircuitBreakerOverflow].
-func (c *Cluster) waitForConnection(
-	ctx context.Context, h *Host, try func() (ReservedUpstreamStream, error),
-) (ReservedUpstreamStream, error) {
-	if !incrementWithinLimit(&c.Stats.PendingRequestsActive, c.Config().CircuitBreakers.MaxPending) {
+// waiting, it returns [ErrOverflow].
+func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Lease, error)) (Lease, error) {
+	if !incrementWithinLimit(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
 		c.Stats.RequestOverflows.Add(1)
-		return ReservedUpstreamStream{}, ErrCircuitBreakerOverflow
+		return Lease{}, ErrOverflow
 	}
-	defer c.Stats.PendingRequestsActive.Add(-1)
+	defer c.Stats.PendingActive.Add(-1)
 	w := &pendingRequest{host: h, wakeup: make(chan struct{}, 1)}
 	q := &c.pendingRequests
 	q.mu.Lock()
@@ -176,11 +174,11 @@ func (c *Cluster) waitForConnection(
 		case <-w.wakeup:
 		case <-poll:
 			if h.shouldSkipDial() {
-				return ReservedUpstreamStream{}, ErrHostUnreachable
+				return Lease{}, ErrHostUnreachable
 			}
 		case <-ctx.Done():
-			return ReservedUpstreamStream{}, &ConnectError{
-				FailedDialOrHandshakeStep: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
+			return Lease{}, &ConnectError{
+				Step: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 			}
 		}
 	}
@@ -189,10 +187,10 @@ func (c *Cluster) waitForConnection(
 // wakePendingRequest wakes one request that is waiting for an upstream
 // connection. It is called when the host h has free capacity again. If no
 // request is waiting, the only cost is an atomic load of the counter
-// PendingRequestsActive. No wakeup is lost, because a request increments the
-// counter before its last check for capacity.
+// PendingActive. No wakeup is lost, because a request increments the counter
+// before its last check for capacity.
 func (c *Cluster) wakePendingRequest(h *Host) {
-	if c.Stats.PendingRequestsActive.Load() > 0 {
+	if c.Stats.PendingActive.Load() > 0 {
 		c.pendingRequests.wakeOldestForHost(h)
 	}
 }

@@ -133,7 +133,7 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 
 func sendGet(h *Host) error { return sendGETWithPoolKey(h, nil) }
 
-func sendGETWithPoolKey(h *Host, b *ConnPoolKey) error {
+func sendGETWithPoolKey(h *Host, b *PoolKey) error {
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
 		var err error
@@ -183,9 +183,9 @@ func TestMaxConnections(t *testing.T) {
 		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(),
 			c.Stats.ConnectionsTotal.Load())
 	}
-	if c.Stats.PendingRequestsActive.Load() != 0 || c.Stats.RequestOverflows.Load() != 0 {
+	if c.Stats.PendingActive.Load() != 0 || c.Stats.RequestOverflows.Load() != 0 {
 		t.Errorf("got %d pending requests and %d overflows, want none",
-			c.Stats.PendingRequestsActive.Load(), c.Stats.RequestOverflows.Load())
+			c.Stats.PendingActive.Load(), c.Stats.RequestOverflows.Load())
 	}
 }
 
@@ -203,11 +203,11 @@ func TestMaxPendingRequests(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
 	go func() { _, err := h.AcquireStream(ctx, message.HTTP11, nil); waiting <- err }()
-	testutil.WaitFor(t, "a pending request", func() bool { return c.Stats.PendingRequestsActive.Load() > 0 })
+	testutil.WaitFor(t, "a pending request", func() bool { return c.Stats.PendingActive.Load() > 0 })
 	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
-		nil); !errors.Is(err, ErrCircuitBreakerOverflow) ||
+		nil); !errors.Is(err, ErrOverflow) ||
 		c.Stats.RequestOverflows.Load() != 1 {
-		t.Errorf("second pending AcquireStream() = %v, want a counted ErrCircuitBreakerOverflow", err)
+		t.Errorf("second pending AcquireStream() = %v, want a counted ErrOverflow", err)
 	}
 	gone := errors.New("the client has gone")
 	cancel(gone)

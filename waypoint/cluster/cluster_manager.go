@@ -29,7 +29,7 @@ type Options struct {
 	// ClientTLS returns the tls.Config for an upstream TLS context and the
 	// server names of one connection. It is called for each connection, so that
 	// the current certificates and roots are used.
-	ClientTLS func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error)
+	ClientTLS func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error)
 	// Dialer opens TCP connections. If it is nil, a net.Dialer is used.
 	Dialer interface {
 		DialContext(ctx context.Context, network, address string) (net.Conn, error)
@@ -53,14 +53,14 @@ type Manager struct {
 	hboneConnPool *HTTP2Pool          // HBONE connections, keyed by computeConnPoolKey
 	static        map[string]*Cluster // from Options.Static; not modified after NewManager
 
-	mu                       sync.Mutex
-	lastUpstreamConnID       atomic.Uint64                // counts connections to endpoints
-	configuredClusters       map[string]*compiled.Cluster // clusters of the last Update
-	clusters                 atomic.Pointer[map[string]*Cluster]
-	shortIdleTimeoutClusters map[*Cluster]bool // swept every fastIdleConnSweepInterval
-	isIdleConnCheckScheduled bool              // closeConnsWithShortIdleTimeout will be called
-	ctx                      context.Context   // for background work; canceled by Close
-	cancel                   context.CancelFunc
+	mu                 sync.Mutex
+	lastUpstreamConnID atomic.Uint64                // counts connections to endpoints
+	configuredClusters map[string]*compiled.Cluster // clusters of the last Update
+	clusters           atomic.Pointer[map[string]*Cluster]
+	shortIdle          map[*Cluster]bool // swept every fastSweepInterval
+	sweepScheduled     bool              // sweepShortIdle will be called
+	ctx                context.Context   // for background work; canceled by Close
+	cancel             context.CancelFunc
 
 	googleGRPCClusters googleGRPCClusterSet
 	livenessChecker    livenessChecker
@@ -79,7 +79,7 @@ func NewManager(o Options) *Manager {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	m := &Manager{opts: o, shortIdleTimeoutClusters: map[*Cluster]bool{}}
+	m := &Manager{opts: o, shortIdle: map[*Cluster]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.livenessLog.manager = m
 	m.hboneConnPool = newPool(m)
@@ -142,11 +142,11 @@ func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]
 			known[name] = c
 		}
 		c.applyConfig(cfg)
-		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= maxIdleTimeoutForFastSweep {
-			m.shortIdleTimeoutClusters[c] = true
+		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdleTimeout {
+			m.shortIdle[c] = true
 			m.scheduleFastSweepLocked()
 		} else {
-			delete(m.shortIdleTimeoutClusters, c)
+			delete(m.shortIdle, c)
 		}
 	}
 	if !shared {
@@ -156,7 +156,7 @@ func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]
 
 func (m *Manager) newCluster(name string) *Cluster {
 	c := &Cluster{Name: name, manager: m, hosts: map[string]*Host{}}
-	c.snapshot.Store(&configAndHostsSnapshot{cfg: &compiled.Cluster{Name: name}})
+	c.snapshot.Store(&snapshot{cfg: &compiled.Cluster{Name: name}})
 	return c
 }
 
@@ -179,7 +179,7 @@ func (m *Manager) PruneRemovedClusters() {
 	m.clusters.Store(&next)
 	for name, c := range old {
 		if next[name] == nil {
-			delete(m.shortIdleTimeoutClusters, c)
+			delete(m.shortIdle, c)
 			c.close()
 		}
 	}
@@ -203,16 +203,16 @@ func (m *Manager) Close() {
 
 // These constants control how often the proxy looks for expired idle upstream
 // connections. It normally does so every idleConnSweepInterval. It uses
-// fastIdleConnSweepInterval for clusters whose idle timeout is at most
-// maxIdleTimeoutForFastSweep.
+// fastSweepInterval for clusters whose idle timeout is at most
+// shortIdleTimeout.
 //
 // A connection may be closed up to two intervals before its timeout, but never
 // after it, because a short timeout usually means that the endpoint closes idle
 // connections soon.
 const (
-	idleConnSweepInterval      = 10 * time.Second
-	fastIdleConnSweepInterval  = time.Second
-	maxIdleTimeoutForFastSweep = 2 * time.Minute
+	idleConnSweepInterval = 10 * time.Second
+	fastSweepInterval     = time.Second
+	shortIdleTimeout      = 2 * time.Minute
 )
 
 // idleConnSweepLoop closes the expired idle connections of clusters with a long
@@ -226,34 +226,34 @@ func (m *Manager) idleConnSweepLoop() {
 		case now := <-tick:
 			m.googleGRPCClusters.evictIdleConnsAndClusters(now, idleConnSweepInterval)
 			for _, c := range m.All() {
-				if d := c.Config().IdleTimeout; d == 0 || d > maxIdleTimeoutForFastSweep {
-					c.closeExpiredIdleConns(now, idleConnSweepInterval)
+				if d := c.Config().IdleTimeout; d == 0 || d > shortIdleTimeout {
+					c.closeExpired(now, idleConnSweepInterval)
 				}
 			}
 		}
 	}
 }
 
-// scheduleFastSweepLocked schedules closeConnsWithShortIdleTimeout if a cluster
-// needs it. Most meshes have no such cluster, and their proxies should not wake
-// up every second. The caller must hold m.mu.
+// scheduleFastSweepLocked schedules sweepShortIdle if a cluster needs it. Most
+// meshes have no such cluster, and their proxies should not wake up every
+// second. The caller must hold m.mu.
 func (m *Manager) scheduleFastSweepLocked() {
-	if !m.isIdleConnCheckScheduled && len(m.shortIdleTimeoutClusters) > 0 && m.ctx.Err() == nil {
-		m.isIdleConnCheckScheduled = true
-		time.AfterFunc(fastIdleConnSweepInterval, m.closeConnsWithShortIdleTimeout)
+	if !m.sweepScheduled && len(m.shortIdle) > 0 && m.ctx.Err() == nil {
+		m.sweepScheduled = true
+		time.AfterFunc(fastSweepInterval, m.sweepShortIdle)
 	}
 }
 
-// closeConnsWithShortIdleTimeout closes the expired idle connections of
-// clusters with a short idle timeout, and schedules its next call.
-func (m *Manager) closeConnsWithShortIdleTimeout() {
+// sweepShortIdle closes the expired idle connections of clusters with a short
+// idle timeout, and schedules its next call.
+func (m *Manager) sweepShortIdle() {
 	m.mu.Lock()
-	clusters := slices.Collect(maps.Keys(m.shortIdleTimeoutClusters))
-	m.isIdleConnCheckScheduled = false
+	clusters := slices.Collect(maps.Keys(m.shortIdle))
+	m.sweepScheduled = false
 	m.scheduleFastSweepLocked()
 	m.mu.Unlock()
 	now := time.Now()
 	for _, c := range clusters {
-		c.closeExpiredIdleConns(now, fastIdleConnSweepInterval)
+		c.closeExpired(now, fastSweepInterval)
 	}
 }

@@ -14,12 +14,12 @@ import (
 type Cluster struct {
 	Name string
 
-	manager                 *Manager
-	snapshot                atomic.Pointer[configAndHostsSnapshot]
-	livenessCheckRegistered atomic.Bool // registered with the livenessChecker
-	// unresponsiveHostToTryNext is an unresponsive host that receives the next
-	// request, to test whether it has recovered. See recoveryProbe.
-	unresponsiveHostToTryNext atomic.Pointer[Host]
+	manager   *Manager
+	snapshot  atomic.Pointer[snapshot]
+	monitored atomic.Bool // registered with the livenessChecker
+	// trialHost is an unresponsive host that receives the next request, to test
+	// whether it has recovered. See recoveryProbe.
+	trialHost atomic.Pointer[Host]
 
 	mu    sync.Mutex
 	hosts map[string]*Host // hosts of the current snapshot, by key
@@ -39,12 +39,11 @@ type Cluster struct {
 	pendingRequests     pendingRequestQueue
 
 	activeDials atomic.Int64
-	// slowDialThresholdTicks is the number of liveness ticks that a dial may
-	// take before its host is considered unreachable. Zero means the default of
-	// one second.
-	slowDialThresholdTicks atomic.Int32
-	previousRequestCounts  struct { // sums over all hosts
-		requestAndResponseCounts
+	// slowDialTicks is the number of liveness ticks that a dial may take before
+	// its host is considered unreachable. Zero means the default of one second.
+	slowDialTicks atomic.Int32
+	prevCounts    struct { // sums over all hosts
+		trafficCounts
 		active int64
 		ticks  int
 	}
@@ -56,16 +55,16 @@ type Cluster struct {
 // Stats holds the cluster's counters for the /clusters and /stats endpoints.
 // Fields whose names end in Active are gauges, and the others are totals.
 type Stats struct {
-	RequestsTotal         atomic.Uint64
-	RequestsActive        atomic.Int64
-	RetriesActive         atomic.Int64
-	RetriesTotal          atomic.Uint64
-	Timeouts              atomic.Uint64 // requests that hit their route timeout
-	PendingRequestsActive atomic.Int64  // requests waiting due to max_connections
-	ConnectionsTotal      atomic.Uint64
-	ConnectionsActive     atomic.Int64
-	ConnectFailures       atomic.Uint64
-	NoHealthyHostErrors   atomic.Uint64
+	RequestsTotal       atomic.Uint64
+	RequestsActive      atomic.Int64
+	RetriesActive       atomic.Int64
+	RetriesTotal        atomic.Uint64
+	Timeouts            atomic.Uint64 // requests that hit their route timeout
+	PendingActive       atomic.Int64  // requests waiting due to max_connections
+	ConnectionsTotal    atomic.Uint64
+	ConnectionsActive   atomic.Int64
+	ConnectFailures     atomic.Uint64
+	NoHealthyHostErrors atomic.Uint64
 	// RequestOverflows counts requests rejected by max_requests or
 	// max_pending_requests. TCPSessionOverflows and RetryOverflows count TCP
 	// sessions and retries rejected by circuit breakers.
@@ -76,10 +75,9 @@ type Stats struct {
 	EjectionsOverflow atomic.Uint64
 }
 
-// A configAndHostsSnapshot holds a cluster's configuration and its hosts, as
-// the load balancer reads them. An update replaces the whole snapshot
-// atomically.
-type configAndHostsSnapshot struct {
+// A snapshot holds a cluster's configuration and its hosts, as the load
+// balancer reads them. An update replaces the whole snapshot atomically.
+type snapshot struct {
 	cfg *compiled.Cluster
 	// hosts lists all hosts in configuration order. levels groups the usable
 	// hosts by priority.
@@ -129,7 +127,7 @@ func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
 func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compiled.Endpoint) {
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
-	v := &configAndHostsSnapshot{
+	v := &snapshot{
 		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)),
 		warmingState: c.computeNextWarmingState(cur.warmingState, cfg),
 	}
@@ -141,10 +139,10 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 			h = &Host{cluster: c, EndpointKey: ep.Key, createdAt: time.Now()}
 			c.hosts[ep.Key] = h
 		}
-		if h.lastSeenInEndpointUpdate == c.endpointUpdateCount {
+		if h.lastSeen == c.endpointUpdateCount {
 			continue // ignore a duplicate address, as in Envoy
 		}
-		h.lastSeenInEndpointUpdate = c.endpointUpdateCount
+		h.lastSeen = c.endpointUpdateCount
 		if sanCheckAdded || h.Endpoint() != ep {
 			h.setEndpoint(ep, sanCheckAdded)
 		}
@@ -178,7 +176,7 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	}
 	if len(c.hosts) > len(v.hosts) {
 		for key, h := range c.hosts {
-			if h.lastSeenInEndpointUpdate != c.endpointUpdateCount {
+			if h.lastSeen != c.endpointUpdateCount {
 				delete(c.hosts, key)
 				h.close()
 			}
@@ -191,12 +189,12 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
 		to := netip.AddrPort{} // any destination will do
 		tighter := cfg.OriginalDst != nil &&
-			isUpstreamTLSAddedOrChanged(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
-		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeWhenReplacedByNewHost(tighter); return true })
+			tlsChanged(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
+		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeReplaced(tighter); return true })
 	}
 	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
 		prev.dnsCache.close(cfg.DynamicDNS != nil &&
-			isUpstreamTLSAddedOrChanged(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
+			tlsChanged(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
 	}
 }
 
@@ -209,13 +207,13 @@ func (c *Cluster) close() {
 	c.outlierCheckPending.Store(false)
 }
 
-// closeExpiredIdleConns closes the connections that have been idle for too
-// long. It also removes unused hosts that were created on demand for
-// ORIGINAL_DST or dynamic DNS requests. interval is the time between calls.
-func (c *Cluster) closeExpiredIdleConns(now time.Time, interval time.Duration) {
+// closeExpired closes the connections that have been idle for too long. It also
+// removes unused hosts that were created on demand for ORIGINAL_DST or dynamic
+// DNS requests. interval is the time between calls.
+func (c *Cluster) closeExpired(now time.Time, interval time.Duration) {
 	v := c.snapshot.Load()
 	for _, h := range v.hosts {
-		h.closeExpiredIdleConns(now, interval)
+		h.closeExpired(now, interval)
 	}
 	if v.dnsCache != nil {
 		v.dnsCache.removeIdleConnsAndEntries(now, interval)
@@ -223,7 +221,7 @@ func (c *Cluster) closeExpiredIdleConns(now time.Time, interval time.Duration) {
 	if v.originalDstHosts != nil {
 		v.originalDstHosts.Range(func(key, value any) bool {
 			h := value.(*Host)
-			h.closeExpiredIdleConns(now, interval)
+			h.closeExpired(now, interval)
 			if h.isUnusedPastTTL(now) {
 				v.originalDstHosts.Delete(key)
 				h.close()

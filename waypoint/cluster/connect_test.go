@@ -98,13 +98,13 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*ConnPoolKey]string{
-		c.ConnPoolKeyForTCP(client,
+	for b, want := range map[*PoolKey]string{
+		c.TCPPoolKey(client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.ConnPoolKeyForRequest(&message.Head{Authority: "a"}, client,
+		c.RequestPoolKey(&message.Head{Authority: "a"}, client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.ConnPoolKeyForTCP(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
-		c.ConnPoolKeyForTCP(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
+		c.TCPPoolKey(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
+		c.TCPPoolKey(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
@@ -119,25 +119,25 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 
 // TestClusterOptionsDetermineConnPoolKey tests cluster options, such as
 // auto_sni, that reserve an upstream connection for one server name or client
-// address. Each option must set only the fields of [ConnPoolKey] that it needs.
+// address. Each option must set only the fields of [PoolKey] that it needs.
 func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
-		want ConnPoolKey
+		want PoolKey
 	}{
 		{
 			compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"},
-			ConnPoolKey{ServerName: "a.example", SendSNI: true},
+			PoolKey{ServerName: "a.example", SendSNI: true},
 		},
 		{
 			compiled.Cluster{AutoSANValidation: true},
-			ConnPoolKey{ServerName: "a.example", VerifyServerName: true},
+			PoolKey{ServerName: "a.example", VerifyServerName: true},
 		},
-		{compiled.Cluster{SendsProxyHeader: true}, ConnPoolKey{ClientAddr: client, LocalAddr: client}},
+		{compiled.Cluster{SendsProxyHeader: true}, PoolKey{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.ConnPoolKeyForRequest(&message.Head{
+		b := cluster.RequestPoolKey(&message.Head{
 			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
 		},
 			client, client)
@@ -146,7 +146,7 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.ConnPoolKeyForTCP(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.TCPPoolKey(client, client) != nil {
 		t.Error("ConnPoolKeyForTCP() without per-client options returned a key, want nil")
 	}
 }
@@ -185,7 +185,7 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	cfg := compiled.Cluster{
 		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
-	lease := func(f *fakeKubernetesNode, within time.Duration) (ReservedUpstreamStream, error) {
+	lease := func(f *fakeKubernetesNode, within time.Duration) (Lease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
 		return f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
@@ -194,11 +194,11 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
 			if err != nil || h.InFlightCount() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
-				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessCheckRegistered.Load() {
+				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.monitored.Load() {
 				f.t.Fatalf("lease() = %v with %d in flight, want one counted request", err, h.InFlightCount())
 			}
-			if _, err := lease(f, time.Second); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("lease() over max_requests = %v, want ErrCircuitBreakerOverflow", err)
+			if _, err := lease(f, time.Second); !errors.Is(err, ErrOverflow) {
+				f.t.Errorf("lease() over max_requests = %v, want ErrOverflow", err)
 			}
 			if got := sendRequestAndReleaseStream(&l, "/"); got != "1" {
 				f.t.Errorf(`response = %q, want "1"`, got)
@@ -281,7 +281,7 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 					p.setBehavior(h, podDead)
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
-					!c.Hosts()[1].IsExcludedFromLoadBalancing() {
+					!c.Hosts()[1].IsExcluded() {
 					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host "+
 						"excluded", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
 				}
@@ -400,7 +400,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 		t.Error("TryBeginRetry() without active requests = true, want false")
 	}
 	c.Stats.RequestsActive.Add(60)
-	c.Stats.PendingRequestsActive.Add(40)
+	c.Stats.PendingActive.Add(40)
 	for c.TryBeginRetry() {
 	}
 	if n := c.Stats.RetriesActive.Load(); n != 100 {

@@ -11,11 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A ConnPoolKey restricts the reuse of an upstream connection to requests for
-// the same TLS server name or from the same client address. A request may use
-// only a pooled connection whose SNIAndClientPoolKey equals its own. For most
+// A PoolKey restricts the reuse of an upstream connection to requests for the
+// same TLS server name or from the same client address. A request may use only
+// a pooled connection whose SNIAndClientPoolKey equals its own. For most
 // clusters the SNIAndClientPoolKey is nil, and all requests share connections.
-type ConnPoolKey struct {
+type PoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.
 	ServerName string
@@ -28,14 +28,14 @@ type ConnPoolKey struct {
 	ClientAddr, LocalAddr netip.AddrPort
 }
 
-// ConnPoolKeyForRequest returns the server name and client address that an
-// upstream connection must have in order to carry the HTTP request q. It
-// returns nil if all requests to the cluster share connections.
+// RequestPoolKey returns the server name and client address that an upstream
+// connection must have in order to carry the HTTP request q. It returns nil if
+// all requests to the cluster share connections.
 //
 // The server name is the value of the header named by override_auto_sni_header
 // if present, and otherwise the request's authority after route rewrites.
 // client and local are the addresses of the downstream connection.
-func (c *Cluster) ConnPoolKeyForRequest(q *message.Head, client, local netip.AddrPort) *ConnPoolKey {
+func (c *Cluster) RequestPoolKey(q *message.Head, client, local netip.AddrPort) *PoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
@@ -49,14 +49,14 @@ func (c *Cluster) ConnPoolKeyForRequest(q *message.Head, client, local netip.Add
 	return newConnPoolKey(cfg, authority, client, local)
 }
 
-// ConnPoolKeyForTCP returns the TLS server name and client address to use for
-// the upstream connection of a proxied TCP connection. It returns nil if the
+// TCPPoolKey returns the TLS server name and client address to use for the
+// upstream connection of a proxied TCP connection. It returns nil if the
 // cluster needs neither.
 //
 // TCP has no Host header, so the server name is the Service's host name. Envoy
 // neither sends nor verifies a server name in this case. With the system root
 // CAs, Envoy therefore accepts any valid certificate.
-func (c *Cluster) ConnPoolKeyForTCP(client, local netip.AddrPort) *ConnPoolKey {
+func (c *Cluster) TCPPoolKey(client, local netip.AddrPort) *PoolKey {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
 		return nil
@@ -64,10 +64,8 @@ func (c *Cluster) ConnPoolKeyForTCP(client, local netip.AddrPort) *ConnPoolKey {
 	return newConnPoolKey(cfg, cfg.Service.Host, client, local)
 }
 
-func newConnPoolKey(
-	cfg *compiled.Cluster, authority string, client, local netip.AddrPort,
-) *ConnPoolKey {
-	b := &ConnPoolKey{}
+func newConnPoolKey(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *PoolKey {
+	b := &PoolKey{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.ServerName, _ = splitAuthority(authority)
 		_, err := netip.ParseAddr(b.ServerName)
@@ -97,7 +95,7 @@ func splitAuthority(authority string) (host, port string) {
 // clone returns a deep copy of b. An upstream connection must store a copy,
 // because b points into the memory of a request and the connection outlives
 // that request.
-func (b *ConnPoolKey) clone() *ConnPoolKey {
+func (b *PoolKey) clone() *PoolKey {
 	if b == nil {
 		return nil
 	}
@@ -109,14 +107,14 @@ func (b *ConnPoolKey) clone() *ConnPoolKey {
 // equalConnPoolKeys reports whether a and b have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
-func equalConnPoolKeys(a, b *ConnPoolKey) bool {
+func equalConnPoolKeys(a, b *PoolKey) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
 
 // poolKey encodes the server name settings and client addresses in b as a
 // connection pool key. Equal constraints have equal keys. The key is empty if b
 // is nil.
-func (b *ConnPoolKey) poolKey() string {
+func (b *PoolKey) poolKey() string {
 	if b == nil {
 		return ""
 	}
@@ -136,8 +134,8 @@ func (b *ConnPoolKey) poolKey() string {
 // tlsOptions returns the options for a TLS handshake with the endpoint named
 // hostname. They include the SNI to send and the name to expect in the
 // certificate, if b requires them. b may be nil.
-func (b *ConnPoolKey) tlsOptions(hostname string) identity.PerConnectionTLSOptions {
-	o := identity.PerConnectionTLSOptions{HostName: hostname}
+func (b *PoolKey) tlsOptions(hostname string) identity.ConnOptions {
+	o := identity.ConnOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
 		o.SNI = b.ServerName
 	}
@@ -155,7 +153,7 @@ const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 // address, the header contains no addresses. That is the case for connections
 // that the proxy opens for itself. See HAProxy's "The PROXY protocol", sections
 // 2.1 and 2.2.
-func proxyProtocolHeader(v compiled.ProxyProtocol, b *ConnPoolKey) []byte {
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *PoolKey) []byte {
 	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")

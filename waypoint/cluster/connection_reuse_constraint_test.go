@@ -38,19 +38,19 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		if e.header != "" {
 			q.Fields.Append("x-name", e.header)
 		}
-		got := c.ConnPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
+		got := c.RequestPoolKey(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
 		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
 			t.Errorf("%+v: SNI %q, certificate %q, want %q and %q",
 				e, got.SNI, got.ExpectedServerNames, e.sni, e.verify)
 		}
 	}
-	if got := c.ConnPoolKeyForTCP(netip.AddrPort{},
+	if got := c.TCPPoolKey(netip.AddrPort{},
 		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
 		got.ExpectedServerNames[0] != "db.example.com" {
 		t.Errorf("TLS options of a TCP session = %+v, want db.example.com as SNI and expected name", got)
 	}
 	if _, plain := newSingleCluster(t,
-		&compiled.Cluster{}); plain.ConnPoolKeyForRequest(&message.Head{Authority: "a"},
+		&compiled.Cluster{}); plain.RequestPoolKey(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("ConnPoolKeyForRequest() without per-request options returned a key, want nil")
 	}
@@ -68,7 +68,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 		server.StartTLS()
 		t.Cleanup(server.Close)
 		m := NewManager(Options{
-			ClientTLS: func(_ *compiled.ClientTLS, names identity.PerConnectionTLSOptions) (*tls.Config, error) {
+			ClientTLS: func(_ *compiled.ClientTLS, names identity.ConnOptions) (*tls.Config, error) {
 				next := "http/1.1"
 				if version == message.HTTP2 {
 					next = "h2"
@@ -123,7 +123,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			server.StartTLS()
 			t.Cleanup(server.Close)
 			m := NewManager(Options{
-				ClientTLS: func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error) {
+				ClientTLS: func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error) {
 					cfg := &tls.Config{InsecureSkipVerify: true} // only ALPN is under test
 					if configured != "" {
 						cfg.NextProtos = []string{configured}
@@ -170,9 +170,9 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
-		for port := range uint16(maxIdleDedicatedConnsPerHost + 50) {
+		for port := range uint16(maxIdleDedicatedConns + 50) {
 			if err := sendGETWithPoolKey(h,
-				c.ConnPoolKeyForTCP(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
+				c.TCPPoolKey(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
 					netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
@@ -180,9 +180,9 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 		h.mu.Lock()
 		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleDedicatedConnsPerHost {
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleDedicatedConns {
 			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n,
-				maxIdleDedicatedConnsPerHost)
+				maxIdleDedicatedConns)
 		}
 	}
 }
@@ -190,7 +190,7 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.ConnPoolKeyForRequest(q, netip.AddrPort{}, netip.AddrPort{})
+	h, b := c.Hosts()[0], c.RequestPoolKey(q, netip.AddrPort{}, netip.AddrPort{})
 	l, ok := h.TryAcquireStream(v, b)
 	if !ok {
 		var err error
@@ -221,17 +221,17 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 // TestProxyProtocolHeader covers the examples in HAProxy's specification and
 // the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
-	v4 := &ConnPoolKey{
+	v4 := &PoolKey{
 		ClientAddr: netip.MustParseAddrPort("192.168.0.1:56324"),
 		LocalAddr:  netip.MustParseAddrPort("192.168.0.11:443"),
 	}
-	v6 := &ConnPoolKey{
+	v6 := &PoolKey{
 		ClientAddr: netip.MustParseAddrPort("[2001:db8::1]:1"),
 		LocalAddr:  netip.MustParseAddrPort("[2001:db8::2]:65535"),
 	}
-	mixed := &ConnPoolKey{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
+	mixed := &PoolKey{ClientAddr: v4.ClientAddr, LocalAddr: v6.LocalAddr}
 	for _, e := range []struct {
-		b  *ConnPoolKey
+		b  *PoolKey
 		v1 string
 		v2 string // without the signature
 	}{
@@ -260,13 +260,13 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality verifies that two [ConnPoolKey]
-// values are equal exactly if their pool keys are. The HTTP/1.1 pool compares
-// the values and the HTTP/2 pool compares the keys, so both must agree on which
+// TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality verifies that two [PoolKey] values
+// are equal exactly if their pool keys are. The HTTP/1.1 pool compares the
+// values and the HTTP/2 pool compares the keys, so both must agree on which
 // requests share a connection.
 func TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*ConnPoolKey{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
+	all := []*PoolKey{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},
 		{ServerName: "a", VerifyServerName: true}, {ServerName: "a", SendSNI: true, VerifyServerName: true},
 		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}

@@ -55,7 +55,7 @@ func (m *Manager) dialAnyAddress(
 	ctx context.Context, hops []compiled.Hop, p dialParams,
 ) (message.TransportConn, error) {
 	if len(hops) == 0 || len(hops[0].FallbackAddrs) == 0 {
-		return m.dialThroughTLSAndTunnels(ctx, hops, p)
+		return m.dialHops(ctx, hops, p)
 	}
 	addrs := interleaveFamilies(allAddresses(&hops[0]))
 	delay := fallbackDelay
@@ -87,7 +87,7 @@ func (m *Manager) dialAnyAddress(
 			addrs = addrs[1:]
 			running++
 			go func() {
-				conn, err := m.dialThroughTLSAndTunnels(attempts, one, p)
+				conn, err := m.dialHops(attempts, one, p)
 				results <- result{conn, err}
 			}()
 			next = time.After(delay)

@@ -52,7 +52,7 @@ func TestFallbackBetweenAddresses(t *testing.T) {
 			var seen []string
 			m := NewManager(Options{
 				DialPolicy: DialPolicy{ForbiddenLocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}},
-				ClientTLS: func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error) {
+				ClientTLS: func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error) {
 					return &tls.Config{ServerName: "a"}, nil
 				},
 				Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
@@ -122,7 +122,7 @@ func TestLogicalDNSIsOneHost(t *testing.T) {
 			Names: []compiled.DNSName{{Host: "a", Port: 80, Template: compiled.Endpoint{Weight: 1}}},
 		}}}})
 		h := testutil.Must(m.Get("c").PickHost(&PickContext{}))
-		version := h.CurrentConnSettingsVersion()
+		version := h.SettingsVersion()
 		for _, step := range []struct {
 			records, want string
 			keepsConns    bool

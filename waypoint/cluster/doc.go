@@ -9,12 +9,12 @@
 // by Cluster.Name, endpoint state by Endpoint.Key, and tunnel connections by
 // the hops that lead to them.
 //
-//	exchange ── Manager.Get ──► Cluster ── PickHost ──► Host ── AcquireStream ──► ReservedUpstreamStream
+//	exchange ── Manager.Get ──► Cluster ── PickHost ──► Host ── AcquireStream ──► Lease
 //	tcpproxy ── Manager.Get ──► Cluster ── PickHost ──► Host ── Connect ──► message.TransportConn
 //
 // A connection may be tied to one server name that TLS has verified, or to one
-// client named in a PROXY header. Its [ConnPoolKey] records this, and only
-// requests with an equal SNIAndClientPoolKey may use the connection.
+// client named in a PROXY header. Its [PoolKey] records this, and only requests
+// with an equal SNIAndClientPoolKey may use the connection.
 //
 // Endpoints may be DNS names. dns_resolver.go performs the lookups, dns.go
 // refreshes configured names, dynamic_dns.go caches names chosen by clients,
@@ -25,11 +25,10 @@
 // ip:port. The HTTP/2 connections formed by the first two hops are shared by
 // all traffic to that pod, regardless of the service.
 //
-// The package also reacts to the results of requests.
-// [Host.ReportToOutlierDetection] feeds outlier detection
-// (outlier_detection.go), and circuit_breakers.go enforces the circuit
-// breakers. [Host.RecordLoadReport] reads the load that an endpoint reports
-// (orca.go) for weighted round robin (lb_wrr.go).
+// The package also reacts to the results of requests. [Host.ReportOutcome]
+// feeds outlier detection (outlier_detection.go), and circuit_breakers.go
+// enforces the circuit breakers. [Host.RecordLoadReport] reads the load that an
+// endpoint reports (orca.go) for weighted round robin (lb_wrr.go).
 //
 // Endpoints that stop responding are avoided even without outlier detection.
 // host_liveness_state.go defines the states, liveness_check.go detects such

@@ -252,7 +252,7 @@ func (n *dnsCache) removeIdleConnsAndEntries(now time.Time, interval time.Durati
 		if e.lookupDone == nil && e.InFlightCount() == 0 && now.Sub(e.lastUsedAt) > n.cfg.HostTTL {
 			n.evictLocked(e)
 		} else if e.hasAddresses {
-			e.Host.closeExpiredIdleConns(now, interval)
+			e.Host.closeExpired(now, interval)
 		}
 	}
 }
@@ -263,7 +263,7 @@ func (n *dnsCache) close(tightened bool) {
 	n.closed = true
 	for _, e := range n.entries {
 		if e.hasAddresses {
-			e.Host.closeWhenReplacedByNewHost(tightened)
+			e.Host.closeReplaced(tightened)
 		}
 	}
 }

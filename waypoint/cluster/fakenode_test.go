@@ -70,7 +70,7 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeKubernetesNode{t: t, startTime: time.Now(), done: make(chan struct{})}
 		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler),
-			ClientTLS: func(c *compiled.ClientTLS, _ identity.PerConnectionTLSOptions) (*tls.Config, error) {
+			ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnOptions) (*tls.Config, error) {
 				if c.Key == "none" {
 					return nil, errors.New("no certificate")
 				}
@@ -100,10 +100,10 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 			}
 			f.mu.Unlock()
 			time.Sleep(time.Minute)
-			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingRequestsActive.Load() != 0 ||
+			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 ||
 				f.cluster.activeDials.Load() != 0 {
 				t.Errorf("at the end of the test, %d connections, %d pending requests and %d dials remain, want none",
-					s.ConnectionsActive.Load(), s.PendingRequestsActive.Load(), f.cluster.activeDials.Load())
+					s.ConnectionsActive.Load(), s.PendingActive.Load(), f.cluster.activeDials.Load())
 			}
 		}()
 		do(f, first)
@@ -215,7 +215,7 @@ func (f *fakeKubernetesNode) servePod(v *fakeTunnelToPod, number int) error {
 
 // acquireUpstreamStream acquires a stream to h for a downstream HTTP/1.1
 // request.
-func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnPoolKey) *ReservedUpstreamStream {
+func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *PoolKey) *Lease {
 	f.t.Helper()
 	l, ok := h.TryAcquireStream(message.HTTP11, b)
 	if !ok {
@@ -230,7 +230,7 @@ func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *ConnPoolKey) *Res
 // sendRequestAndReleaseStream sends a request for path on the upstream stream l
 // and then releases the stream. It returns the sequence number that the fake
 // pod gave the connection, or the error text.
-func sendRequestAndReleaseStream(l *ReservedUpstreamStream, path string) string {
+func sendRequestAndReleaseStream(l *Lease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
 	err := l.Stream.WriteHead(head, true)
@@ -251,7 +251,7 @@ func sendRequestAndReleaseStream(l *ReservedUpstreamStream, path string) string 
 // checkRequestUsesConn sends a request to h and verifies that it is carried by
 // the expected connection. The fake pod numbers its connections in sequence,
 // and the last argument is the expected number.
-func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *ConnPoolKey, want string) {
+func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *PoolKey, want string) {
 	f.t.Helper()
 	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
 		f.t.Errorf("the request used connection %s, want %s", got, want)

@@ -21,7 +21,7 @@ import (
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
 func (h *Host) OpenForwardProxyTunnel(
-	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	h.lastUsedNanos.Store(time.Now().UnixNano())
 	open := h.openHTTP1Tunnel
@@ -38,7 +38,7 @@ func (h *Host) OpenForwardProxyTunnel(
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
 	return nil, &ConnectError{
-		FailedDialOrHandshakeStep: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
+		Step: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
 	}
 }
 
@@ -53,7 +53,7 @@ func (h *Host) tunnelTimeout() time.Duration { return max(h.ConnectTimeout(), mi
 // openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
 // request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
-	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.TransportConn, error) {
@@ -79,7 +79,7 @@ func (h *Host) openHTTP2Tunnel(
 // openHTTP1Tunnel opens a tunnel through the forward proxy h by sending the
 // request t on a new HTTP/1.1 connection.
 func (h *Host) openHTTP1Tunnel(
-	ctx context.Context, b *ConnPoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	conn, err := h.connect(ctx, dialParams{connPoolKey: b, alpnProtocol: "http/1.1"})
 	if err != nil {

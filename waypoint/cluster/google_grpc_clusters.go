@@ -31,11 +31,10 @@ type googleGRPCCluster struct {
 	timeSinceLastUse time.Duration
 }
 
-// unusedGoogleGRPCClusterTimeout is how long the proxy keeps an unused cluster
-// that it created for a filter's google_grpc address. The cluster must expire
-// because the filter may have been removed. Its DNS name is refreshed until
-// then.
-const unusedGoogleGRPCClusterTimeout = 5 * time.Minute
+// googleGRPCIdleTimeout is how long the proxy keeps an unused cluster that it
+// created for a filter's google_grpc address. The cluster must expire because
+// the filter may have been removed. Its DNS name is refreshed until then.
+const googleGRPCIdleTimeout = 5 * time.Minute
 
 // GoogleGRPCCluster returns the cluster for a server that the configuration
 // specifies by address, creating it if necessary. Like a gRPC channel, the
@@ -79,17 +78,17 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 }
 
 // evictIdleConnsAndClusters closes idle connections and removes the clusters
-// that have been unused for unusedGoogleGRPCClusterTimeout. It is called once
-// per interval.
+// that have been unused for googleGRPCIdleTimeout. It is called once per
+// interval.
 func (d *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for to, c := range d.byTarget {
-		c.closeExpiredIdleConns(now, interval)
-		if c.timeSinceLastUse += interval; c.usedSinceSweep || c.hasRequestsOrDialsInFlight() {
+		c.closeExpired(now, interval)
+		if c.timeSinceLastUse += interval; c.usedSinceSweep || c.isBusy() {
 			c.usedSinceSweep, c.timeSinceLastUse = false, 0
 		}
-		if c.timeSinceLastUse >= unusedGoogleGRPCClusterTimeout {
+		if c.timeSinceLastUse >= googleGRPCIdleTimeout {
 			delete(d.byTarget, to)
 			c.close()
 		}

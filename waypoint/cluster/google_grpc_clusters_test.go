@@ -32,12 +32,12 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		first := pick("192.0.2.1:9191")
 		z.setAddrs("opa", "192.0.2.2")
 		for range 3 {
-			time.Sleep(unusedGoogleGRPCClusterTimeout - time.Minute)
+			time.Sleep(googleGRPCIdleTimeout - time.Minute)
 			if pick("192.0.2.2:9191") != first {
 				t.Fatal("the cluster expired while in use, want it kept")
 			}
 		}
-		time.Sleep(unusedGoogleGRPCClusterTimeout + time.Minute)
+		time.Sleep(googleGRPCIdleTimeout + time.Minute)
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {

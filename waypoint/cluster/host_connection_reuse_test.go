@@ -30,7 +30,7 @@ func TestConnectionsAreReused(t *testing.T) {
 				l := f.acquireUpstreamStream(h, nil)
 				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
 					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
-					l.ConnTelemetry.TLS != nil || !l.ConnSettingsVersion().isUpToDate() {
+					l.ConnTelemetry.TLS != nil || !l.SettingsVersion().isUpToDate() {
 					f.t.Errorf("request %d: lease = %+v on %+v, want connection 1, new = %v, without TLS",
 						i, l, l.ConnTelemetry, fresh)
 				}
@@ -54,7 +54,7 @@ func TestConnectionsAreReused(t *testing.T) {
 // endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		for _, l := range []*ReservedUpstreamStream{
+		for _, l := range []*Lease{
 			f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil),
 		} {
 			sendRequestAndReleaseStream(l, "/")
@@ -121,16 +121,16 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // removed.
 func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
-		for _, idle := range []time.Duration{0, maxIdleTimeoutForFastSweep, maxIdleTimeoutForFastSweep + 1, 1} {
+		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
-			if want := idle == maxIdleTimeoutForFastSweep ||
-				idle == 1; f.manager.shortIdleTimeoutClusters[f.cluster] != want ||
-				len(f.manager.shortIdleTimeoutClusters) > 0 != want {
+			if want := idle == shortIdleTimeout ||
+				idle == 1; f.manager.shortIdle[f.cluster] != want ||
+				len(f.manager.shortIdle) > 0 != want {
 				f.t.Errorf("idle timeout %v: checked every second = %v, want %v", idle, !want, want)
 			}
 		}
 		f.manager.Update(&compiled.Config{})
-		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdleTimeoutClusters) > 0 {
+		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdle) > 0 {
 			f.t.Error("a pruned cluster is still checked for idle connections, want it removed")
 		}
 	})
@@ -196,7 +196,7 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				f.checkRequestUsesConn(h, nil, "2")
 				f.pushConfig(c.change)
 				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
-					!busy.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
+					!busy.SettingsVersion().HasCurrentTLS() {
 					f.t.Errorf(`response of the request in flight = %s, want "1" on a still valid connection`, got)
 				}
 				if c.kept {
@@ -285,22 +285,22 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 					return h
 				}
 				old := pick()
-				gen := old.CurrentConnSettingsVersion()
+				gen := old.SettingsVersion()
 				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
 					f.t.Errorf("%s: an identical push replaced or closed the host, want it kept", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.SatisfiesCurrentTLSConfig() != c.holds ||
-					!now.CurrentConnSettingsVersion().SatisfiesCurrentTLSConfig() ||
+				if gen.HasCurrentTLS() != c.holds ||
+					!now.SettingsVersion().HasCurrentTLS() ||
 					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: stream still valid = %v, old host closed = %v, want %v and %v",
-						kind, c, gen.SatisfiesCurrentTLSConfig(), old.closed, c.holds, kind != "listed")
+						kind, c, gen.HasCurrentTLS(), old.closed, c.holds, kind != "listed")
 				}
 			})
 		}
 	}
-	if !(ConnSettingsVersion{}).SatisfiesCurrentTLSConfig() {
+	if !(SettingsVersion{}).HasCurrentTLS() {
 		t.Error("SatisfiesCurrentTLSConfig() of the zero version = false, want true")
 	}
 }
@@ -409,13 +409,13 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 // one is closed when the limit on such connections or max_connections is
 // reached.
 func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
-	name := func(i int) *ConnPoolKey { return &ConnPoolKey{ServerName: fmt.Sprint(i)} }
+	name := func(i int) *PoolKey { return &PoolKey{ServerName: fmt.Sprint(i)} }
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		for i := 1; i <= maxIdleDedicatedConnsPerHost+1; i++ {
+		for i := 1; i <= maxIdleDedicatedConns+1; i++ {
 			f.checkRequestUsesConn(h, name(i), fmt.Sprint(i))
 		}
 		f.checkConnectionStates(h,
-			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConnsPerHost)...)...)
+			append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxIdleDedicatedConns)...)...)
 		f.checkRequestUsesConn(h, name(2), "2")
 	})
 	runWithFakeKubernetesNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
@@ -424,14 +424,14 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			busy := f.acquireUpstreamStream(h, name(2))
 			f.checkConnectionStates(h, "closed at 0s", "open")
 			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
-				name(3)); !errors.Is(err, ErrCircuitBreakerOverflow) {
-				f.t.Errorf("AcquireStream() with the only connection busy = %v, want ErrCircuitBreakerOverflow", err)
+				name(3)); !errors.Is(err, ErrOverflow) {
+				f.t.Errorf("AcquireStream() with the only connection busy = %v, want ErrOverflow", err)
 			}
 			busy.Release()
 		})
 	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
 		func(f *fakeKubernetesNode, h *Host) {
-			for i := 1; i < maxIdleDedicatedConnsPerHost; i++ {
+			for i := 1; i < maxIdleDedicatedConns; i++ {
 				go sendRequestAndReleaseStream(f.acquireUpstreamStream(h, name(i)), "/slow")
 				synctest.Wait()
 			}
@@ -440,10 +440,10 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 			time.Sleep(30 * time.Second)
 			synctest.Wait()
-			if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConnsPerHost ||
+			if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns ||
 				f.tunnels[99].closeDescription == "" {
 				f.t.Errorf("got %d connections and idle connection state %q, want %v and closed",
-					n, f.tunnels[99].closeDescription, maxIdleDedicatedConnsPerHost)
+					n, f.tunnels[99].closeDescription, maxIdleDedicatedConns)
 			}
 		})
 }

@@ -55,8 +55,8 @@ const MaxHostReselections = 10
 // hostLivenessTracker holds the data with which the proxy detects that one host
 // has stopped responding, and later that it has recovered.
 type hostLivenessTracker struct {
-	currentState              atomic.Int32
-	excludedFromLoadBalancing atomic.Bool // changed while holding Cluster.mu
+	currentState atomic.Int32
+	excluded     atomic.Bool // changed while holding Cluster.mu
 
 	pendingDials            dialTracker
 	hadRecentSuccessfulDial atomic.Bool         // a dial succeeded since the last tick
@@ -69,21 +69,21 @@ type hostLivenessTracker struct {
 // Liveness returns the host's current liveness state.
 func (h *Host) Liveness() HostLiveness { return HostLiveness(h.liveness.currentState.Load()) }
 
-// IsExcludedFromLoadBalancing reports whether the load balancer skips the host
-// because it is unreachable or unresponsive.
-func (h *Host) IsExcludedFromLoadBalancing() bool { return h.liveness.excludedFromLoadBalancing.Load() }
+// IsExcluded reports whether the load balancer skips the host because it is
+// unreachable or unresponsive.
+func (h *Host) IsExcluded() bool { return h.liveness.excluded.Load() }
 
-// RecordResponseForLivenessCheck records that the host sent a response or a
-// reset, which shows the liveness check that it is alive.
-func (h *Host) RecordResponseForLivenessCheck() {
-	h.requestCountAtLastResponse.Store(h.Stats.RequestsTotal.Load())
+// MarkResponsive records that the host sent a response or a reset, which shows
+// the liveness check that it is alive.
+func (h *Host) MarkResponsive() {
+	h.requestsAtResponse.Store(h.Stats.RequestsTotal.Load())
 }
 
 // shouldSkipDial reports whether a request should pick another host instead of
 // dialing this one. That is the case if the host does not accept connections
 // and the load balancer is skipping it.
 func (h *Host) shouldSkipDial() bool {
-	return h.IsExcludedFromLoadBalancing() && h.Liveness() == Unreachable
+	return h.IsExcluded() && h.Liveness() == Unreachable
 }
 
 // A livenessChange records that the periodic check of endpoints has found a
@@ -106,13 +106,13 @@ func (c *Cluster) updateHostLivenessStates(changes []livenessChange) {
 		was := h.Liveness()
 		h.liveness.currentState.Store(int32(h.newState))
 		if h.newState == Responsive {
-			h.RecordResponseForLivenessCheck() // earlier requests are no longer evidence
+			h.MarkResponsive() // earlier requests are no longer evidence
 			recovered = true
 		} else {
 			h.liveness.recoveryProbe.start(h.Host, was)
 		}
 	}
-	c.rebuildPriorityLevelsLocked()
+	c.rebuildLevelsLocked()
 	hosts := c.snapshot.Load().hosts
 	c.mu.Unlock()
 	for _, h := range changes {
@@ -146,15 +146,15 @@ func markDownHostsAsExcluded(hosts []*Host, ejected int, o *compiled.OutlierDete
 		allowed = int(min(o.MaxEjectionPercent, 100))*len(hosts)/100 - ejected
 	}
 	for _, h := range hosts {
-		hasResponsiveHost = hasResponsiveHost || h.isHealthyAndNotEjected() && h.Liveness() == Responsive
+		hasResponsiveHost = hasResponsiveHost || h.isAvailable() && h.Liveness() == Responsive
 	}
 	for _, h := range hosts {
-		avoid := h.Liveness() != Responsive && hasResponsiveHost && allowed > 0 && h.isHealthyAndNotEjected()
+		avoid := h.Liveness() != Responsive && hasResponsiveHost && allowed > 0 && h.isAvailable()
 		if avoid {
 			allowed--
 		}
-		if h.IsExcludedFromLoadBalancing() != avoid {
-			h.liveness.excludedFromLoadBalancing.Store(avoid)
+		if h.IsExcluded() != avoid {
+			h.liveness.excluded.Store(avoid)
 		}
 	}
 }
@@ -162,9 +162,9 @@ func markDownHostsAsExcluded(hosts []*Host, ejected int, o *compiled.OutlierDete
 // A dialTracker tracks the connection attempts to a host that are in progress.
 // No other lock is acquired while its lock is held.
 type dialTracker struct {
-	mu                   sync.Mutex
-	attempts             []*dialAttempt
-	hadRecentDialTimeout bool // a dial got no response since last tick
+	mu       sync.Mutex
+	attempts []*dialAttempt
+	timedOut bool // a dial got no response since last tick
 }
 
 // A dialAttempt is one connection attempt in a dialTracker.
@@ -196,18 +196,18 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attempts = slices.DeleteFunc(l.attempts, func(e *dialAttempt) bool { return e == c })
-	l.hadRecentDialTimeout = l.hadRecentDialTimeout || timedOut && c.cancelCause == nil
+	l.timedOut = l.timedOut || timedOut && c.cancelCause == nil
 	return c.cancelCause
 }
 
-// tickAndCheckForStuckDials adds one 250 ms tick to the age of each dial in
-// progress, and reports whether the host looks unreachable. The host looks
-// unreachable if a dial is more than graceTicks old, or if a dial has timed out
-// since the previous call.
-func (l *dialTracker) tickAndCheckForStuckDials(graceTicks int) (unreachable bool) {
+// checkStuck adds one 250 ms tick to the age of each dial in progress, and
+// reports whether the host looks unreachable. The host looks unreachable if a
+// dial is more than graceTicks old, or if a dial has timed out since the
+// previous call.
+func (l *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	unreachable, l.hadRecentDialTimeout = l.hadRecentDialTimeout, false
+	unreachable, l.timedOut = l.timedOut, false
 	for _, c := range l.attempts {
 		c.ageInTimerTicks++
 		unreachable = unreachable || c.ageInTimerTicks > graceTicks
@@ -263,7 +263,7 @@ func (r *livenessLog) logChange(h *Host, s HostLiveness) {
 	switch {
 	case s == Responsive:
 		r.manager.opts.Logger.Info("endpoint is responding again", args...)
-	case h.IsExcludedFromLoadBalancing():
+	case h.IsExcluded():
 		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:

@@ -183,8 +183,8 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
 				for i, h := range hosts {
 					if want := map[fakePodBehavior]HostLiveness{podDead: Unreachable,
-						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsExcludedFromLoadBalancing() {
-						t.Errorf("%s: %v, avoided %v, want: %v", h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing(), want)
+						podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.IsExcluded() {
+						t.Errorf("%s: %v, avoided %v, want: %v", h.EndpointKey, h.Liveness(), h.IsExcluded(), want)
 					}
 					p.dialCounts[h.EndpointKey].Store(0)
 				}
@@ -283,9 +283,9 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 			}
 		}
 		for _, h := range c.Hosts() {
-			if h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() {
+			if h.Liveness() != Unreachable || h.IsExcluded() {
 				t.Errorf("%s: %v, avoided: %v, want unreachable and not avoided",
-					h.EndpointKey, h.Liveness(), h.IsExcludedFromLoadBalancing())
+					h.EndpointKey, h.Liveness(), h.IsExcluded())
 			}
 		}
 	})
@@ -336,7 +336,7 @@ func TestMaxEjectionPercentLimitsSkippedHosts(t *testing.T) {
 				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
 				avoided := 0
 				for _, h := range c.Hosts() {
-					if h.IsExcludedFromLoadBalancing() {
+					if h.IsExcluded() {
 						avoided++
 					}
 				}

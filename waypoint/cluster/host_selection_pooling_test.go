@@ -142,7 +142,7 @@ func TestRetrySkipsPreviouslyTriedHosts(t *testing.T) {
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
-		h, err := c.PickHost(&PickContext{PreviouslyTriedHosts: []*Host{first}, MaxHostSelectionRetries: 5})
+		h, err := c.PickHost(&PickContext{TriedHosts: []*Host{first}, MaxRepicks: 5})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -321,7 +321,7 @@ func TestConnectErrorReportsFailedStep(t *testing.T) {
 	})
 	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.FailedDialOrHandshakeStep != "dial "+addr {
+	if !errors.As(err, &ce) || ce.Step != "dial "+addr {
 		t.Errorf(`AcquireStream() error = %v, want a ConnectError in the step "dial %v"`, err, addr)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A loadBalancerHostSet is a set of hosts from which the load balancer picks. A
-// weighted pick takes only a few steps even in a large set, and needs no lock.
-type loadBalancerHostSet struct {
+// A balancer is a set of hosts from which the load balancer picks. A weighted
+// pick takes only a few steps even in a large set, and needs no lock.
+type balancer struct {
 	hosts             []*Host
 	totalWeight       uint64
 	cumulativeWeights []uint64 // prefix sums of the hosts' weights
@@ -17,12 +17,11 @@ type loadBalancerHostSet struct {
 	// newestHostAddedAt is the time at which the most recent host joined the
 	// cluster.
 	newestHostAddedAt time.Time
-	// weightsFromORCAReports is set only if the cluster balances by load
-	// reports.
-	weightsFromORCAReports *loadReportWeightCache
+	// orcaWeights is set only if the cluster balances by load reports.
+	orcaWeights *loadReportWeightCache
 }
 
-func (g *loadBalancerHostSet) add(h *Host) {
+func (g *balancer) add(h *Host) {
 	g.hosts = append(g.hosts, h)
 	share := uint64(max(h.Endpoint().Weight, 1))
 	g.totalWeight += share
@@ -35,11 +34,11 @@ func (g *loadBalancerHostSet) add(h *Host) {
 
 // hasEqualWeights reports whether all hosts have the same weight, so that
 // weights can be ignored.
-func (g *loadBalancerHostSet) hasEqualWeights() bool {
+func (g *balancer) hasEqualWeights() bool {
 	return g.totalWeight == g.weightGCD*uint64(len(g.hosts))
 }
 
-func (g *loadBalancerHostSet) pickRandom() *Host {
+func (g *balancer) pickRandom() *Host {
 	if g.hasEqualWeights() {
 		return g.hosts[rand.IntN(len(g.hosts))]
 	}
@@ -50,7 +49,7 @@ func (g *loadBalancerHostSet) pickRandom() *Host {
 // from 0 to g.totalWeight-1 are divided into consecutive ranges, one per host
 // and as long as its weight. It returns the host whose range contains x, which
 // must be less than g.totalWeight.
-func (g *loadBalancerHostSet) hostAtCumulativeWeight(x uint64) *Host {
+func (g *balancer) hostAtCumulativeWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
 	if found { // x is the start of the next host's range
 		i++
@@ -61,7 +60,7 @@ func (g *loadBalancerHostSet) hostAtCumulativeWeight(x uint64) *Host {
 // pickWeightedRoundRobin returns the host for the nth pick of a weighted round
 // robin. In each cycle, every host is picked in proportion to its weight, and
 // its picks are spread evenly.
-func (g *loadBalancerHostSet) pickWeightedRoundRobin(n uint64) *Host {
+func (g *balancer) pickWeightedRoundRobin(n uint64) *Host {
 	turns := g.totalWeight / g.weightGCD
 	high, low := bits.Mul64(n%turns, weightedRoundRobinStepSize(turns))
 	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)

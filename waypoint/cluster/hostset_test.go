@@ -7,8 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func newWeightedHostSet(weights ...uint32) *loadBalancerHostSet {
-	g := &loadBalancerHostSet{}
+func newWeightedHostSet(weights ...uint32) *balancer {
+	g := &balancer{}
 	for i, w := range weights {
 		h := &Host{EndpointKey: fmt.Sprint(i)}
 		h.setEndpoint(&compiled.Endpoint{Key: h.EndpointKey, Weight: w}, false)

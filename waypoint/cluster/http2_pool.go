@@ -27,20 +27,20 @@ const maxStreamsPerConn = 100
 type HTTP2Pool struct {
 	manager *Manager
 
-	// maxDestinationsBeforeEviction is the number of groups at which creating
-	// another one evicts an idle group. Zero means no limit.
-	maxDestinationsBeforeEviction int
+	// evictAt is the number of groups at which creating another one evicts an
+	// idle group. Zero means no limit.
+	evictAt int
 
-	mu                   sync.Mutex
-	connGroupsByPoolKey  map[string]*destinationConnGroup
-	connsAwaitingPingAck []*pooledHTTP2Conn
-	closed               bool
+	mu     sync.Mutex
+	groups map[string]*connGroup
+	pinged []*pooledHTTP2Conn
+	closed bool
 }
 
-type destinationConnGroup struct {
-	pooledConns           []*pooledHTTP2Conn
-	pendingDials          int
-	callersWaitingForConn []chan struct{}
+type connGroup struct {
+	pooledConns  []*pooledHTTP2Conn
+	pendingDials int
+	waiters      []chan struct{}
 }
 
 type pooledHTTP2Conn struct {
@@ -140,7 +140,7 @@ func (c *poolConfig) streamLimit(limit int) int {
 }
 
 func newPool(m *Manager) *HTTP2Pool {
-	return &HTTP2Pool{manager: m, connGroupsByPoolKey: map[string]*destinationConnGroup{}}
+	return &HTTP2Pool{manager: m, groups: map[string]*connGroup{}}
 }
 
 // openExtraStream is like tryOpenStream, but lets a connection carry as many
@@ -149,7 +149,7 @@ func newPool(m *Manager) *HTTP2Pool {
 func (p *HTTP2Pool) openExtraStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if g := p.connGroupsByPoolKey[key]; g != nil {
+	if g := p.groups[key]; g != nil {
 		return g.tryOpenStreamLocked(math.MaxInt)
 	}
 	return nil, nil
@@ -161,13 +161,13 @@ func (p *HTTP2Pool) openExtraStream(key string) (*h2.Stream, *telemetry.Upstream
 func (p *HTTP2Pool) tryOpenStream(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if g := p.connGroupsByPoolKey[key]; g != nil {
+	if g := p.groups[key]; g != nil {
 		return g.tryOpenStreamLocked(maxStreamsPerConn)
 	}
 	return nil, nil
 }
 
-func (g *destinationConnGroup) tryOpenStreamLocked(limit int) (*h2.Stream, *telemetry.UpstreamConn) {
+func (g *connGroup) tryOpenStreamLocked(limit int) (*h2.Stream, *telemetry.UpstreamConn) {
 	for _, c := range g.pooledConns {
 		active := c.ActiveStreams()
 		if c.reachedMaxRequests() || active >= c.cfg.streamLimit(limit) || c.pingState.isResponseOverdue() ||
@@ -191,15 +191,15 @@ func (p *HTTP2Pool) openStream(
 		p.mu.Lock()
 		if p.closed {
 			p.mu.Unlock()
-			return nil, nil, &ConnectError{FailedDialOrHandshakeStep: "pool", Err: errors.New("shut down")}
+			return nil, nil, &ConnectError{Step: "pool", Err: errors.New("shut down")}
 		}
-		g := p.connGroupsByPoolKey[key]
+		g := p.groups[key]
 		if g == nil {
-			if p.maxDestinationsBeforeEviction > 0 && len(p.connGroupsByPoolKey) >= p.maxDestinationsBeforeEviction {
+			if p.evictAt > 0 && len(p.groups) >= p.evictAt {
 				p.evictOneIdleDestinationLocked()
 			}
-			g = &destinationConnGroup{}
-			p.connGroupsByPoolKey[key] = g
+			g = &connGroup{}
+			p.groups[key] = g
 		}
 		if s, link := g.tryOpenStreamLocked(maxStreamsPerConn); s != nil {
 			p.mu.Unlock()
@@ -208,16 +208,16 @@ func (p *HTTP2Pool) openStream(
 		// Wait instead of dialing if the pending connections have capacity for
 		// this caller and all earlier waiters.
 		capacity := g.pendingDials * cfg.streamLimit(maxStreamsPerConn)
-		if capacity > len(g.callersWaitingForConn)+g.pendingDials && cfg.maxRequests != 1 {
+		if capacity > len(g.waiters)+g.pendingDials && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
-			g.callersWaitingForConn = append(g.callersWaitingForConn, ready)
+			g.waiters = append(g.waiters, ready)
 			p.mu.Unlock()
 			select {
 			case <-ready:
 				continue
 			case <-ctx.Done():
 				return nil, nil, &ConnectError{
-					FailedDialOrHandshakeStep: "pool", Err: context.Cause(ctx),
+					Step: "pool", Err: context.Cause(ctx),
 					TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 				}
 			}
@@ -231,18 +231,18 @@ func (p *HTTP2Pool) openStream(
 		g.pendingDials--
 		if err == nil {
 			if p.closed {
-				err = &ConnectError{FailedDialOrHandshakeStep: "pool", Err: errors.New("shut down")}
+				err = &ConnectError{Step: "pool", Err: errors.New("shut down")}
 			} else if s, err = c.openStream(); err == nil {
 				// Add the connection only if it is still usable. If it has
 				// already ended, nothing would remove it again.
 				g.pooledConns = append(g.pooledConns, c)
-				if p.connGroupsByPoolKey[key] != g { // drained because dial settings changed
+				if p.groups[key] != g { // drained because dial settings changed
 					go c.Shutdown(0)
 				}
 			}
 		}
-		waiters := g.callersWaitingForConn
-		g.callersWaitingForConn = nil
+		waiters := g.waiters
+		g.waiters = nil
 		p.removeGroupIfEmptyLocked(key, g)
 		p.mu.Unlock()
 		for _, w := range waiters {
@@ -264,15 +264,15 @@ func (p *HTTP2Pool) openStream(
 // its connections. A key is unused if it has no open streams, no dials in
 // progress and no waiting callers. The caller must hold p.mu.
 func (p *HTTP2Pool) evictOneIdleDestinationLocked() {
-	for key, g := range p.connGroupsByPoolKey {
-		busy := g.pendingDials > 0 || len(g.callersWaitingForConn) > 0
+	for key, g := range p.groups {
+		busy := g.pendingDials > 0 || len(g.waiters) > 0
 		for _, c := range g.pooledConns {
 			busy = busy || c.ActiveStreams() > 0
 		}
 		if busy {
 			continue
 		}
-		delete(p.connGroupsByPoolKey, key)
+		delete(p.groups, key)
 		for _, c := range g.pooledConns {
 			go c.Shutdown(0) // Shutdown acquires the pool's lock
 		}
@@ -311,7 +311,7 @@ func (p *HTTP2Pool) connect(
 func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroupsByPoolKey[key]
+	g := p.groups[key]
 	if g == nil {
 		return
 	}
@@ -322,10 +322,9 @@ func (p *HTTP2Pool) removeConn(key string, c *pooledHTTP2Conn) {
 // removeGroupIfEmptyLocked removes g from the pool if it has no connections,
 // dials or waiters. No periodic sweep is needed, because idle connections close
 // on their own timeout. The caller must hold p.mu.
-func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup) {
-	if len(g.pooledConns) == 0 && g.pendingDials == 0 && len(g.callersWaitingForConn) == 0 &&
-		p.connGroupsByPoolKey[key] == g {
-		delete(p.connGroupsByPoolKey, key)
+func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *connGroup) {
+	if len(g.pooledConns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.groups[key] == g {
+		delete(p.groups, key)
 	}
 }
 
@@ -334,8 +333,8 @@ func (p *HTTP2Pool) removeGroupIfEmptyLocked(key string, g *destinationConnGroup
 // because a gRPC stream may run for days.
 func (p *HTTP2Pool) drain() {
 	p.mu.Lock()
-	groups := p.connGroupsByPoolKey
-	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
+	groups := p.groups
+	p.groups = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.pooledConns {
@@ -348,8 +347,8 @@ func (p *HTTP2Pool) drain() {
 func (p *HTTP2Pool) close() {
 	p.mu.Lock()
 	p.closed = true
-	groups := p.connGroupsByPoolKey
-	p.connGroupsByPoolKey = map[string]*destinationConnGroup{}
+	groups := p.groups
+	p.groups = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.pooledConns {
@@ -364,7 +363,7 @@ func (p *HTTP2Pool) NumConns() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
-	for _, g := range p.connGroupsByPoolKey {
+	for _, g := range p.groups {
 		n += len(g.pooledConns)
 	}
 	return n
@@ -373,16 +372,16 @@ func (p *HTTP2Pool) NumConns() int {
 // pingState tracks a connection after a liveness PING was sent on it. It is
 // guarded by HTTP2Pool.mu.
 type pingState struct {
-	awaitingAck             bool // any received data counts as an ack
-	bytesReadBeforePing     int64
-	timerTicksSincePingSent int
+	awaitingAck         bool // any received data counts as an ack
+	bytesReadBeforePing int64
+	ticks               int
 }
 
 // isResponseOverdue reports whether an upstream HTTP/2 connection has received
 // no data for at least one second after the proxy sent a PING. The pool opens
 // no new streams on a stalled connection.
 func (p *pingState) isResponseOverdue() bool {
-	return p.timerTicksSincePingSent >= livenessTicksPerSecond
+	return p.ticks >= livenessTicksPerSecond
 }
 
 // pingTimeoutInTimerTicks is how long a connection may stay unresponsive after
@@ -399,32 +398,32 @@ var errPingTimeout = errors.New("peer did not respond to PING")
 func (p *HTTP2Pool) pingConnGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroupsByPoolKey[key]
+	g := p.groups[key]
 	if g == nil {
 		return false
 	}
 	for _, c := range g.pooledConns {
 		if !c.pingState.awaitingAck {
 			c.pingState = pingState{awaitingAck: true, bytesReadBeforePing: c.Stats().BytesRead}
-			p.connsAwaitingPingAck = append(p.connsAwaitingPingAck, c)
+			p.pinged = append(p.pinged, c)
 			go c.Ping() // may wait for the output lock
 		}
 	}
-	return g.allConnsHaveUnackedPings()
+	return g.allStalled()
 }
 
-// allConnsUnresponsiveToPing reports whether all pooled connections for key are
-// stalled. A connection is stalled if it has received no data for at least one
-// second after the proxy sent a PING. The result is false if there are no
-// connections for key.
-func (p *HTTP2Pool) allConnsUnresponsiveToPing(key string) bool {
+// isStalled reports whether all pooled connections for key are stalled. A
+// connection is stalled if it has received no data for at least one second
+// after the proxy sent a PING. The result is false if there are no connections
+// for key.
+func (p *HTTP2Pool) isStalled(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := p.connGroupsByPoolKey[key]
-	return g != nil && g.allConnsHaveUnackedPings()
+	g := p.groups[key]
+	return g != nil && g.allStalled()
 }
 
-func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
+func (g *connGroup) allStalled() bool {
 	for _, c := range g.pooledConns {
 		if !c.pingState.isResponseOverdue() {
 			return false
@@ -440,7 +439,7 @@ func (g *destinationConnGroup) allConnsHaveUnackedPings() bool {
 func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 	p.mu.Lock()
 	var timedOut []*pooledHTTP2Conn
-	p.connsAwaitingPingAck = slices.DeleteFunc(p.connsAwaitingPingAck, func(c *pooledHTTP2Conn) bool {
+	p.pinged = slices.DeleteFunc(p.pinged, func(c *pooledHTTP2Conn) bool {
 		select {
 		case <-c.Done():
 			return true
@@ -449,10 +448,10 @@ func (p *HTTP2Pool) closeConnsOnPingTimeout() {
 		switch {
 		case c.Stats().BytesRead != c.pingState.bytesReadBeforePing:
 			c.pingState = pingState{}
-		case c.pingState.timerTicksSincePingSent >= pingTimeoutInTimerTicks:
+		case c.pingState.ticks >= pingTimeoutInTimerTicks:
 			timedOut = append(timedOut, c)
 		default:
-			c.pingState.timerTicksSincePingSent++
+			c.pingState.ticks++
 			return false
 		}
 		return true

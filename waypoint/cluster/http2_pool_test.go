@@ -41,7 +41,7 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
 			f.manager.TunnelConnCount(), made, open, pooled)
 	}
-	if f.manager.hboneConnPool.mu.Lock(); pooled == 0 && len(f.manager.hboneConnPool.connGroupsByPoolKey) > 0 {
+	if f.manager.hboneConnPool.mu.Lock(); pooled == 0 && len(f.manager.hboneConnPool.groups) > 0 {
 		f.t.Error("the pool keeps a group without connections, want it removed")
 	}
 	f.manager.hboneConnPool.mu.Unlock()
@@ -60,7 +60,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 			f.checkHBONEConnCounts(2, 2, 2)
 			f.manager.Close()
 			f.checkHBONEConnCounts(2, 0, 0)
-			if _, err := f.cluster.manager.dialThroughTLSAndTunnels(context.Background(), podEndpoint(1).Hops,
+			if _, err := f.cluster.manager.dialHops(context.Background(), podEndpoint(1).Hops,
 				dialParams{}); err == nil {
 				f.t.Error("dialing after Close succeeded, want an error")
 			}
@@ -138,7 +138,7 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 		if time.Sleep(time.Second); fails {
 			return nil, errors.New("refused")
 		}
-		return f.manager.dialThroughTLSAndTunnels(ctx, podEndpoint(1).Hops[:1], dialParams{})
+		return f.manager.dialHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
 	}, count
 }
 
@@ -221,17 +221,17 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropsWrites.Store(!responds)
-			if p.pingConnGroup("other") || p.allConnsUnresponsiveToPing("other") || p.pingConnGroup(key) ||
+			if p.pingConnGroup("other") || p.isStalled("other") || p.pingConnGroup(key) ||
 				p.pingConnGroup(key) ||
-				len(p.connsAwaitingPingAck) != 1 {
+				len(p.pinged) != 1 {
 				f.t.Errorf("a group is reported unresponsive too early or %d connections await a ping, want none and 1",
-					len(p.connsAwaitingPingAck))
+					len(p.pinged))
 			}
-			if advanceTicks(livenessTicksPerSecond - 1); p.allConnsUnresponsiveToPing(key) {
+			if advanceTicks(livenessTicksPerSecond - 1); p.isStalled(key) {
 				f.t.Error("the group is unresponsive in less than a second, want a full second")
 			}
-			if advanceTicks(1); p.allConnsUnresponsiveToPing(key) == responds {
-				f.t.Errorf("allConnsUnresponsiveToPing() = %v, want %v", responds, !responds)
+			if advanceTicks(1); p.isStalled(key) == responds {
+				f.t.Errorf("isStalled() = %v, want %v", responds, !responds)
 			}
 			if !responds && !p.pingConnGroup(key) {
 				f.t.Error("second pingConnGroup() of a silent peer = false, want true")
@@ -244,7 +244,7 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			} else {
 				f.checkHBONEConnCounts(1, 0, 0)
 			}
-			if len(p.connsAwaitingPingAck) > 0 {
+			if len(p.pinged) > 0 {
 				f.t.Error("a connection still awaits a ping acknowledgment, want none")
 			}
 		})

@@ -108,7 +108,7 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.PreviouslyTriedHosts, p.MaxHostSelectionRetries = []*Host{first}, 5
+			p.TriedHosts, p.MaxRepicks = []*Host{first}, 5
 			if second, _ := c.PickHost(&p); second == first {
 				stuck++
 			}
@@ -128,7 +128,7 @@ func TestHashRingLookup(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
 	})
-	r, ok := c.snapshot.Load().priorityLevels[0].lazyConsistentHashTable().(hashRing)
+	r, ok := c.snapshot.Load().priorityLevels[0].hashTable().(hashRing)
 	if !ok || len(r) != 4 {
 		t.Fatalf("a ring of %d points, want 4", len(r))
 	}

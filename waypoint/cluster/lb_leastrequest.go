@@ -20,7 +20,7 @@ const maxWeightedPickCandidates = 32
 // Like Envoy, it has two modes. If all weights are equal, it returns the least
 // busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
 // each host gets traffic in proportion to weight / (active requests + 1).
-func (g *loadBalancerHostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
+func (g *balancer) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
 	slowStart := lb.SlowStart
 	if slowStart != nil && time.Since(g.newestHostAddedAt) >= slowStart.Window {
 		slowStart = nil
@@ -40,7 +40,7 @@ func (g *loadBalancerHostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atom
 // pickByEffectiveWeight picks a host in proportion to its effective weight: the
 // configured weight, reduced by the host's active requests and by slow start.
 // slowStart may be nil. turn is the number of picks that the cluster has made.
-func (g *loadBalancerHostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
+func (g *balancer) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxWeightedPickCandidates]*Host
 	var upTo [maxWeightedPickCandidates]float64
 	n, sum := min(len(g.hosts), maxWeightedPickCandidates), 0.0

@@ -16,9 +16,9 @@ import (
 // orcaHostWeight holds the weight derived from a host's ORCA load reports.
 // Times are in Unix nanoseconds, and 0 means never.
 type orcaHostWeight struct {
-	weight                   atomic.Uint32
-	firstLoadReportUnixNanos atomic.Int64 // start of the current series of reports
-	lastLoadReportUnixNanos  atomic.Int64
+	weight           atomic.Uint32
+	firstReportNanos atomic.Int64 // start of the current series of reports
+	lastReportNanos  atomic.Int64
 }
 
 // RecordLoadReport updates the host's weight from the ORCA load report in the
@@ -37,8 +37,8 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	if w := weightFromReport(r, cfg); err == nil && w > 0 {
 		now := time.Now().UnixNano()
 		h.loadReportWeight.weight.Store(w)
-		h.loadReportWeight.lastLoadReportUnixNanos.Store(now)
-		h.loadReportWeight.firstLoadReportUnixNanos.CompareAndSwap(0, now)
+		h.loadReportWeight.lastReportNanos.Store(now)
+		h.loadReportWeight.firstReportNanos.CompareAndSwap(0, now)
 	}
 	return true
 }
@@ -65,20 +65,19 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 func (r *orcaHostWeight) getWeightIfValid(
 	now int64, cfg *compiled.LoadReportConfig,
 ) (weight uint32, ok bool) {
-	since := r.firstLoadReportUnixNanos.Load()
+	since := r.firstReportNanos.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
 		return 0, false
-	case now-r.lastLoadReportUnixNanos.Load() > int64(cfg.Expiration):
-		r.firstLoadReportUnixNanos.CompareAndSwap(since, 0) // the next report starts a new blackout
+	case now-r.lastReportNanos.Load() > int64(cfg.Expiration):
+		r.firstReportNanos.CompareAndSwap(since, 0) // the next report starts a new blackout
 		return 0, false
 	}
 	return r.weight.Load(), true
 }
 
 // loadReportWeightCache caches the load-based weights of the hosts in a
-// loadBalancerHostSet. The first pick after nextRecomputeUnixNano recomputes
-// them.
+// balancer. The first pick after nextRecomputeUnixNano recomputes them.
 type loadReportWeightCache struct {
 	nextRecomputeUnixNano atomic.Int64
 	weights               atomic.Pointer[[]uint16] // in host order; nil if all are equal
@@ -92,13 +91,13 @@ type loadReportWeightCache struct {
 // example, a host with half the highest weight is skipped every second turn.
 // The host with the highest weight is never skipped, so one call examines each
 // host at most once.
-func (l *loadBalancerHostSet) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
+func (l *balancer) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := l.weightsFromORCAReports.nextRecomputeUnixNano.Load(); now >= due &&
-		l.weightsFromORCAReports.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
-		l.weightsFromORCAReports.weights.Store(computeLoadWeights(l.hosts, now, cfg))
+	if due := l.orcaWeights.nextRecomputeUnixNano.Load(); now >= due &&
+		l.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
+		l.orcaWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
 	}
-	weights := l.weightsFromORCAReports.weights.Load()
+	weights := l.orcaWeights.weights.Load()
 	for n := uint64(len(l.hosts)); ; {
 		turn := counter.Add(1)
 		i, round := turn%n, turn/n

@@ -11,9 +11,9 @@ import (
 // The liveness check detects hosts that are down. While a cluster has requests
 // in flight, it examines the cluster's hosts on every tick, four times a
 // second, using counters that are maintained anyway. The only extra work per
-// request is a call to Host.RecordResponseForLivenessCheck. Time is measured in
-// ticks, so that a process that was paused or starved of CPU does not mistake
-// its own delay for a failure of the hosts.
+// request is a call to Host.MarkResponsive. Time is measured in ticks, so that
+// a process that was paused or starved of CPU does not mistake its own delay
+// for a failure of the hosts.
 //
 // A host is considered down in any of these cases:
 //   - A connection attempt (SYN, TLS or CONNECT) has been pending for more than
@@ -56,13 +56,13 @@ type livenessChecker struct {
 // cluster. The check continues until the cluster is idle and all its hosts are
 // responsive.
 func (c *Cluster) startLivenessCheck() {
-	if c.livenessCheckRegistered.Load() { // fast path for nearly all requests
+	if c.monitored.Load() { // fast path for nearly all requests
 		return
 	}
 	r := &c.manager.livenessChecker
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.livenessCheckRegistered.Swap(true) {
+	if c.monitored.Swap(true) {
 		return
 	}
 	r.clusters = append(r.clusters, c)
@@ -89,10 +89,10 @@ func (m *Manager) checkLiveness() {
 			busy = append(busy, c)
 			continue
 		}
-		c.livenessCheckRegistered.Store(false)
+		c.monitored.Store(false)
 		// A request may have started since the check above. Any later request
-		// sees that livenessCheckRegistered is false.
-		if c.hasRequestsOrDialsInFlight() {
+		// sees that monitored is false.
+		if c.isBusy() {
 			c.startLivenessCheck()
 		}
 	}
@@ -105,48 +105,48 @@ func (m *Manager) checkLiveness() {
 	}
 }
 
-// hasRequestsOrDialsInFlight reports whether the cluster has requests or
-// connection attempts in flight.
-func (c *Cluster) hasRequestsOrDialsInFlight() bool {
+// isBusy reports whether the cluster has requests or connection attempts in
+// flight.
+func (c *Cluster) isBusy() bool {
 	return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0
 }
 
-// requestAndResponseCounts holds the number of requests that were started and
-// the number that received a response.
-type requestAndResponseCounts struct{ startedRequests, respondedRequests uint64 }
+// trafficCounts holds the number of requests that were started and the number
+// that received a response.
+type trafficCounts struct{ startedRequests, respondedRequests uint64 }
 
-func (f requestAndResponseCounts) sub(g requestAndResponseCounts) requestAndResponseCounts {
-	return requestAndResponseCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
+func (f trafficCounts) sub(g trafficCounts) trafficCounts {
+	return trafficCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
 }
 
 // A hostLivenessHistory holds a host's request counters and PING state from
 // earlier runs of the periodic liveness check. Each run compares the host's
 // current counters with them to detect that the host has stopped responding.
 type hostLivenessHistory struct {
-	requestAndResponseCounts // at the last tick
+	trafficCounts // at the last tick
 	// Requests in flight at the last tick.
-	inFlightRequestsAtLastCheck int64
+	prevInFlight int64
 	// Started count per tick, latest first.
 	recentRequestCounts [livenessTicksPerSecond + 1]uint64
 	hasBeenCheckedOnce  bool
 	// The Host's value at the last tick.
-	requestCountAtLastResponse uint64
+	requestsAtResponse uint64
 	// Responded between the last two ticks.
-	respondedInLastInterval bool
-	ticksSinceResponse      int
-	// unresponsiveThresholdTicks is the minimum ticksSinceResponse before the
-	// host can be marked as unresponsive. Zero means the default of one second.
-	unresponsiveThresholdTicks int
-	countersBeforeLastResponse struct { // counters one tick before the last response
-		own, all        requestAndResponseCounts
+	responded          bool
+	ticksSinceResponse int
+	// thresholdTicks is the minimum ticksSinceResponse before the host can be
+	// marked as unresponsive. Zero means the default of one second.
+	thresholdTicks int
+	beforeResponse struct { // counters one tick before the last response
+		own, all        trafficCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	areTunnelPingsUnanswered bool
-	ticksWithoutResponse     int
-	// nextPingDueAtTick is the value of ticksWithoutResponse after which a PING
-	// is sent or its result is checked.
-	nextPingDueAtTick    int
-	isAwaitingPingResult bool // the PING's result is not checked yet
+	pingsStalled bool
+	silentTicks  int
+	// nextPingTick is the value of silentTicks after which a PING is sent or
+	// its result is checked.
+	nextPingTick int
+	pingPending  bool // the PING's result is not checked yet
 }
 
 // checkLiveness examines the cluster's hosts once to find those that have
@@ -154,39 +154,38 @@ type hostLivenessHistory struct {
 // reports whether it needs to be called again.
 func (c *Cluster) checkLiveness() (keepWatching bool) {
 	v := c.snapshot.Load()
-	keepWatching = c.hasRequestsOrDialsInFlight()
+	keepWatching = c.isBusy()
 	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
-	was, active := c.previousRequestCounts, int64(0)
+	was, active := c.prevCounts, int64(0)
 	for _, h := range v.hosts {
 		e := &h.liveness.responseHistory
-		atLastResponse := h.requestCountAtLastResponse.Load()
-		now := requestAndResponseCounts{
+		atLastResponse := h.requestsAtResponse.Load()
+		now := trafficCounts{
 			respondedRequests: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load(),
 		}
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.respondedInLastInterval = atLastResponse != e.requestCountAtLastResponse ||
-			!e.hasBeenCheckedOnce; e.respondedInLastInterval {
-			e.hasBeenCheckedOnce, e.requestCountAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
-			e.countersBeforeLastResponse.own, e.countersBeforeLastResponse.all = e.requestAndResponseCounts,
-				was.requestAndResponseCounts
-			e.countersBeforeLastResponse.activeElsewhere = was.active - e.inFlightRequestsAtLastCheck
+		if e.responded = atLastResponse != e.requestsAtResponse ||
+			!e.hasBeenCheckedOnce; e.responded {
+			e.hasBeenCheckedOnce, e.requestsAtResponse, e.ticksSinceResponse = true, atLastResponse, 0
+			e.beforeResponse.own, e.beforeResponse.all = e.trafficCounts, was.trafficCounts
+			e.beforeResponse.activeElsewhere = was.active - e.prevInFlight
 		}
-		more := now.sub(e.requestAndResponseCounts)
-		c.previousRequestCounts.startedRequests += more.startedRequests
-		c.previousRequestCounts.respondedRequests += more.respondedRequests
-		e.requestAndResponseCounts, e.inFlightRequestsAtLastCheck = now, h.InFlightCount()
-		active += e.inFlightRequestsAtLastCheck
+		more := now.sub(e.trafficCounts)
+		c.prevCounts.startedRequests += more.startedRequests
+		c.prevCounts.respondedRequests += more.respondedRequests
+		e.trafficCounts, e.prevInFlight = now, h.InFlightCount()
+		active += e.prevInFlight
 		copy(e.recentRequestCounts[1:], e.recentRequestCounts[:])
 		e.recentRequestCounts[0] = now.startedRequests
 	}
-	c.previousRequestCounts.active = active
-	if c.previousRequestCounts.ticks++; c.previousRequestCounts.ticks%livenessTicksPerMinute ==
+	c.prevCounts.active = active
+	if c.prevCounts.ticks++; c.prevCounts.ticks%livenessTicksPerMinute ==
 		0 {
-		c.halveGracePeriodForSlowHosts(v)
+		c.halveGracePeriods(v)
 	}
 	var changes []livenessChange
 	for _, h := range v.hosts {
@@ -199,7 +198,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		switch s := &h.liveness; {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
-		case s.responseHistory.areTunnelPingsUnanswered:
+		case s.responseHistory.pingsStalled:
 			s.pendingDials.cancelAll(errTunnelStalled)
 		}
 		keepWatching = keepWatching || h.Liveness() != Responsive
@@ -207,34 +206,32 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// halveGracePeriodForSlowHosts halves the extra time that slow hosts get to
-// accept a connection or respond before they are marked as down. The cluster
-// grants extra time when a host that seemed down turns out to be only slow. The
-// method is called once a minute, so the limits gradually return to their
-// defaults.
-func (c *Cluster) halveGracePeriodForSlowHosts(v *configAndHostsSnapshot) {
-	if n := c.slowDialThresholdTicks.Load(); n > 0 {
-		c.slowDialThresholdTicks.Store(n / 2)
+// halveGracePeriods halves the extra time that slow hosts get to accept a
+// connection or respond before they are marked as down. The cluster grants
+// extra time when a host that seemed down turns out to be only slow. The method
+// is called once a minute, so the limits gradually return to their defaults.
+func (c *Cluster) halveGracePeriods(v *snapshot) {
+	if n := c.slowDialTicks.Load(); n > 0 {
+		c.slowDialTicks.Store(n / 2)
 	}
 	for _, h := range v.hosts {
-		h.liveness.responseHistory.unresponsiveThresholdTicks /= 2
+		h.liveness.responseHistory.thresholdTicks /= 2
 	}
 }
 
 // evaluateLiveness determines whether the host h is now responsive, unreachable
 // or unresponsive. It also advances the schedules for the host's PINGs and
 // recovery probes.
-func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) HostLiveness {
+func (c *Cluster) evaluateLiveness(h *Host, v *snapshot) HostLiveness {
 	s := &h.liveness
-	dialGrace := max(int(c.slowDialThresholdTicks.Load()), livenessTicksPerSecond)
-	s.responseHistory.areTunnelPingsUnanswered = c.pingTunnelConns(h)
-	unreachable := s.pendingDials.tickAndCheckForStuckDials(dialGrace) || s.responseHistory.areTunnelPingsUnanswered
+	dialGrace := max(int(c.slowDialTicks.Load()), livenessTicksPerSecond)
+	s.responseHistory.pingsStalled = c.pingTunnelConns(h)
+	unreachable := s.pendingDials.checkStuck(dialGrace) || s.responseHistory.pingsStalled
 	connected := s.hadRecentSuccessfulDial.Swap(false)
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
 		return s.recoveryProbe.livenessAfterSuccessfulDial
-	case was == Unreachable && s.responseHistory.respondedInLastInterval &&
-		s.recoveryProbe.wasBlockedByMaxConnections.Load():
+	case was == Unreachable && s.responseHistory.responded && s.recoveryProbe.blockedByLimit.Load():
 		// max_connections prevents a probe, so accept a response as proof of
 		// recovery.
 		return Responsive
@@ -243,10 +240,10 @@ func (c *Cluster) evaluateLiveness(h *Host, v *configAndHostsSnapshot) HostLiven
 		return was
 	case unreachable:
 		return Unreachable
-	case was == Unresponsive && s.responseHistory.respondedInLastInterval:
+	case was == Unresponsive && s.responseHistory.responded:
 		// The host may always be this slow.
-		s.responseHistory.unresponsiveThresholdTicks = min(
-			max(2*s.responseHistory.unresponsiveThresholdTicks,
+		s.responseHistory.thresholdTicks = min(
+			max(2*s.responseHistory.thresholdTicks,
 				2*livenessTicksPerSecond),
 			maxResponseGraceTicks)
 		return Responsive
@@ -269,16 +266,14 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.responseHistory
 	// Only requests at least a second old.
 	old := e.recentRequestCounts[livenessTicksPerSecond]
-	if old < e.requestCountAtLastResponse+minRequestsWithoutResponse ||
-		e.ticksSinceResponse < e.unresponsiveThresholdTicks {
+	if old < e.requestsAtResponse+minRequestsWithoutResponse || e.ticksSinceResponse < e.thresholdTicks {
 		return false
 	}
-	all, own := c.previousRequestCounts.sub(e.countersBeforeLastResponse.all),
-		e.requestAndResponseCounts.sub(e.countersBeforeLastResponse.own)
+	all, own := c.prevCounts.sub(e.beforeResponse.all), e.trafficCounts.sub(e.beforeResponse.own)
 	others := float64(all.startedRequests - own.startedRequests +
-		uint64(max(e.countersBeforeLastResponse.activeElsewhere, 0)))
+		uint64(max(e.beforeResponse.activeElsewhere, 0)))
 	waiting := max(others-float64(all.respondedRequests-own.respondedRequests), 0)
-	return float64(old-e.requestCountAtLastResponse)*math.Log((waiting+
+	return float64(old-e.requestsAtResponse)*math.Log((waiting+
 		1)/(others+1)) < lnFalseUnresponsiveProbability
 }
 
@@ -290,20 +285,20 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	e := &h.liveness.responseHistory
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
-	if e.recentRequestCounts[1] <= e.requestCountAtLastResponse {
-		e.ticksWithoutResponse, e.nextPingDueAtTick, e.isAwaitingPingResult = 0, 0, false
+	if e.recentRequestCounts[1] <= e.requestsAtResponse {
+		e.silentTicks, e.nextPingTick, e.pingPending = 0, 0, false
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.ticksWithoutResponse++; e.ticksWithoutResponse <= e.nextPingDueAtTick || len(hops) == 0 ||
+	if e.silentTicks++; e.silentTicks <= e.nextPingTick || len(hops) == 0 ||
 		hops[len(hops)-1].Connect == nil {
 		return false
 	}
-	if e.isAwaitingPingResult = !e.isAwaitingPingResult; e.isAwaitingPingResult {
-		e.nextPingDueAtTick = e.ticksWithoutResponse + livenessTicksPerSecond
+	if e.pingPending = !e.pingPending; e.pingPending {
+		e.nextPingTick = e.silentTicks + livenessTicksPerSecond
 		return c.manager.hboneConnPool.pingConnGroup(computeConnPoolKey(hops[:len(hops)-1]))
 	}
-	e.nextPingDueAtTick = e.ticksWithoutResponse +
-		min(max(2*e.ticksWithoutResponse, 5*livenessTicksPerSecond), livenessTicksPerMinute)
-	return c.manager.hboneConnPool.allConnsUnresponsiveToPing(computeConnPoolKey(hops[:len(hops)-1]))
+	e.nextPingTick = e.silentTicks +
+		min(max(2*e.silentTicks, 5*livenessTicksPerSecond), livenessTicksPerMinute)
+	return c.manager.hboneConnPool.isStalled(computeConnPoolKey(hops[:len(hops)-1]))
 }

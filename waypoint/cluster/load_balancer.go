@@ -23,15 +23,15 @@ type PickContext struct {
 	// DynamicDNSHost has no port; zero means the cluster's configured port.
 	DynamicDNSHost string
 	DynamicDNSPort uint16
-	// PreviouslyTriedHosts lists the hosts used by earlier attempts of the same
-	// request (the previous_hosts retry predicate). Pick chooses again up to
-	// MaxHostSelectionRetries times to avoid them, and then accepts any host.
-	PreviouslyTriedHosts    []*Host
-	MaxHostSelectionRetries int
-	// ExcludedPriorityMask is a bit mask of priorities to exclude, as long as
+	// TriedHosts lists the hosts used by earlier attempts of the same request
+	// (the previous_hosts retry predicate). Pick chooses again up to MaxRepicks
+	// times to avoid them, and then accepts any host.
+	TriedHosts []*Host
+	MaxRepicks int
+	// ExcludedPriorities is a bit mask of priorities to exclude, as long as
 	// another priority has a usable host (the previous_priorities retry
 	// priority).
-	ExcludedPriorityMask uint16
+	ExcludedPriorities uint16
 	// Hash is the request's hash (route.Forward.Hash) for RING_HASH and MAGLEV.
 	// If HasHash is false, these policies pick at random.
 	Hash    uint64
@@ -67,9 +67,8 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	if v.dnsCache != nil {
 		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
-	if c.unresponsiveHostToTryNext.Load() != nil {
-		if h := c.unresponsiveHostToTryNext.Swap(nil); h != nil && h.IsExcludedFromLoadBalancing() &&
-			h.Liveness() == Unresponsive {
+	if c.trialHost.Load() != nil {
+		if h := c.trialHost.Swap(nil); h != nil && h.IsExcluded() && h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}
@@ -83,13 +82,13 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 			c.Stats.NoHealthyHostErrors.Add(1)
 			return nil, ErrNoHealthyHost
 		}
-		if attempt >= p.MaxHostSelectionRetries || !slices.Contains(p.PreviouslyTriedHosts, h) {
+		if attempt >= p.MaxRepicks || !slices.Contains(p.TriedHosts, h) {
 			return h, nil
 		}
 	}
 }
 
-func (c *Cluster) pickOriginalDst(v *configAndHostsSnapshot, p *PickContext) (*Host, error) {
+func (c *Cluster) pickOriginalDst(v *snapshot, p *PickContext) (*Host, error) {
 	dst := p.OriginalDst
 	if !dst.IsValid() {
 		c.Stats.NoHealthyHostErrors.Add(1)
@@ -116,7 +115,7 @@ func (c *Cluster) pickOriginalDst(v *configAndHostsSnapshot, p *PickContext) (*H
 // of the remaining traffic as its health allows. Levels whose bits are set in
 // skipMask are excluded, unless no other level has capacity. It may return nil
 // if no level has capacity.
-func (v *configAndHostsSnapshot) choosePriority(randomValue float64, skipMask uint16) *lbPriorityLevel {
+func (v *snapshot) choosePriority(randomValue float64, skipMask uint16) *lbPriorityLevel {
 	if len(v.priorityLevels) == 1 {
 		return &v.priorityLevels[0]
 	}
@@ -152,15 +151,15 @@ func (v *configAndHostsSnapshot) choosePriority(randomValue float64, skipMask ui
 	return nil
 }
 
-// pickHostByLBPolicy picks a host from the priority levels of v with the
-// cluster's load balancing policy. The host may have been ejected since the
-// levels were built. It returns nil if there is no host.
-func (c *Cluster) pickHostByLBPolicy(v *configAndHostsSnapshot, p *PickContext, attempt int) *Host {
+// pickByPolicy picks a host from the priority levels of v with the cluster's
+// load balancing policy. The host may have been ejected since the levels were
+// built. It returns nil if there is no host.
+func (c *Cluster) pickByPolicy(v *snapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:
 		return v.pickHostByHash(p, attempt)
 	}
-	chosen := v.choosePriority(rand.Float64(), p.ExcludedPriorityMask)
+	chosen := v.choosePriority(rand.Float64(), p.ExcludedPriorities)
 	if chosen == nil || len(chosen.hosts) == 0 {
 		return nil
 	}
@@ -174,7 +173,7 @@ func (c *Cluster) pickHostByLBPolicy(v *configAndHostsSnapshot, p *PickContext, 
 	}
 	h := c.pickFromHostSet(v, l)
 	if s := v.cfg.LB.SlowStart; s != nil {
-		for range maxHostRepicksDuringSlowStart {
+		for range maxSlowStartRepicks {
 			if rand.Float64() < h.slowStartFactor(s) {
 				break
 			}
@@ -184,12 +183,12 @@ func (c *Cluster) pickHostByLBPolicy(v *configAndHostsSnapshot, p *PickContext, 
 	return h
 }
 
-// maxHostRepicksDuringSlowStart limits how often slow start makes the load
-// balancer choose again for one request. To reduce a new host's traffic, the
-// load balancer randomly skips that host and chooses again. At the limit, the
+// maxSlowStartRepicks limits how often slow start makes the load balancer
+// choose again for one request. To reduce a new host's traffic, the load
+// balancer randomly skips that host and chooses again. At the limit, the
 // request uses the last host chosen. If all hosts are in slow start, this
 // happens to one request in five.
-const maxHostRepicksDuringSlowStart = 16
+const maxSlowStartRepicks = 16
 
 // slowStartFactor returns the fraction of its normal traffic that the host h
 // should receive now, under the slow start settings s. When the load balancer
@@ -206,7 +205,7 @@ func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 // pickFromHostSet picks one of the hosts in l for a load balancing policy that
 // does not depend on the number of active requests, such as ROUND_ROBIN or
 // RANDOM. It does not apply slow start.
-func (c *Cluster) pickFromHostSet(v *configAndHostsSnapshot, l *loadBalancerHostSet) *Host {
+func (c *Cluster) pickFromHostSet(v *snapshot, l *balancer) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:
 		if l.hasEqualWeights() {
@@ -222,14 +221,14 @@ func (c *Cluster) pickFromHostSet(v *configAndHostsSnapshot, l *loadBalancerHost
 
 // pickHostByHash picks a host for RING_HASH or MAGLEV. As in Envoy, the hash
 // also selects the priority, so equal hashes use the same level.
-func (v *configAndHostsSnapshot) pickHostByHash(p *PickContext, attempt int) *Host {
+func (v *snapshot) pickHostByHash(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {
 		hash = rand.Uint64()
 	}
-	l := v.choosePriority(float64(hash%100)/100, p.ExcludedPriorityMask)
+	l := v.choosePriority(float64(hash%100)/100, p.ExcludedPriorities)
 	if l == nil || len(l.hosts) == 0 {
 		return nil
 	}
-	return l.lazyConsistentHashTable().hostFor(hash, attempt)
+	return l.hashTable().hostFor(hash, attempt)
 }

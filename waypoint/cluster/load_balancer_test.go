@@ -116,7 +116,7 @@ func TestRoundRobinOrder(t *testing.T) {
 	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
 		if got := pickHostsNTimes(c, 1,
-			PickContext{PreviouslyTriedHosts: c.Hosts()[1:], MaxHostSelectionRetries: attempts}); got != want {
+			PickContext{TriedHosts: c.Hosts()[1:], MaxRepicks: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
 	}
@@ -275,8 +275,8 @@ func TestComputeLoadWeights(t *testing.T) {
 		for i, w := range c.weights {
 			if l := &hosts[i].loadReportWeight; w > 0 {
 				l.weight.Store(w)
-				l.firstLoadReportUnixNanos.Store(100)
-				l.lastLoadReportUnixNanos.Store(100)
+				l.firstReportNanos.Store(100)
+				l.lastReportNanos.Store(100)
 			}
 		}
 		if got := fmt.Sprint(computeLoadWeights(hosts, c.now, cfg)); got != c.want {
@@ -394,7 +394,7 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 			for interval := range strings.SplitSeq(intervals, "|") {
 				for i, word := range strings.Fields(interval) {
 					for _, letter := range word {
-						c.Hosts()[i].ReportToOutlierDetection(outcomes[letter])
+						c.Hosts()[i].ReportOutcome(outcomes[letter])
 					}
 				}
 				time.Sleep(o.Interval)

@@ -54,16 +54,16 @@ func OutcomeForStatus(status int) OutlierDetectionResult {
 // and to outlier detection. If the configuration lists error statuses, only
 // those count as errors.
 func (h *Host) ReportResponse(status int) {
-	h.RecordResponseForLivenessCheck()
+	h.MarkResponsive()
 	cfg := h.cluster.Config().Outlier
 	switch {
 	case cfg == nil:
 	case cfg.ErrorStatuses == nil:
-		h.ReportToOutlierDetection(OutcomeForStatus(status))
+		h.ReportOutcome(OutcomeForStatus(status))
 	case slices.Contains(cfg.ErrorStatuses, status):
-		h.ReportToOutlierDetection(OutcomeServerError)
+		h.ReportOutcome(OutcomeServerError)
 	default:
-		h.ReportToOutlierDetection(OutcomeSucceeded)
+		h.ReportOutcome(OutcomeSucceeded)
 	}
 }
 
@@ -81,9 +81,8 @@ type outlierState struct {
 	ejectedUntil       time.Time
 }
 
-// ReportToOutlierDetection reports the outcome of a request to outlier
-// detection. It is cheap for successful requests and may be called from any
-// goroutine.
+// ReportOutcome reports the outcome of a request to outlier detection. It is
+// cheap for successful requests and may be called from any goroutine.
 //
 // The rules match Envoy's:
 //   - Consecutive failures of one kind eject the host, with the enforcement
@@ -100,7 +99,7 @@ type outlierState struct {
 //
 // ORIGINAL_DST clusters never eject hosts, because a request for one address
 // cannot be sent to another.
-func (h *Host) ReportToOutlierDetection(o OutlierDetectionResult) {
+func (h *Host) ReportOutcome(o OutlierDetectionResult) {
 	cfg := h.cluster.Config().Outlier
 	if cfg == nil {
 		return
@@ -125,16 +124,14 @@ func (h *Host) ReportToOutlierDetection(o OutlierDetectionResult) {
 		resetCounter(&s.consecutiveGatewayErrors)
 	case OutcomeServerError:
 		resetCounter(&s.consecutiveGatewayErrors)
-		h.recordConsecutiveFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+		h.countFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
 	case OutcomeGatewayError:
-		h.recordConsecutiveFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure,
-			cfg.EnforceGatewayFailure)
-		h.recordConsecutiveFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
+		h.countFailure(&s.consecutiveGatewayErrors, cfg.ConsecutiveGatewayFailure, cfg.EnforceGatewayFailure)
+		h.countFailure(&s.consecutiveServerErrors, cfg.Consecutive5xx, cfg.EnforceConsecutive5xx)
 	case OutcomeConnected, OutcomeTCPSessionConnected:
 		resetCounter(&s.consecutiveLocalFailures)
 	case OutcomeConnectFailed, OutcomeTimedOut:
-		h.recordConsecutiveFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure,
-			cfg.EnforceLocalOrigin)
+		h.countFailure(&s.consecutiveLocalFailures, cfg.ConsecutiveLocalOriginFailure, cfg.EnforceLocalOrigin)
 	}
 }
 
@@ -146,10 +143,10 @@ func resetCounter(n *atomic.Uint32) {
 	}
 }
 
-// recordConsecutiveFailure increments the consecutive failure counter n. When n
-// reaches limit, it ejects the host with the probability enforcePercent. A
-// limit of 0 disables the check.
-func (h *Host) recordConsecutiveFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
+// countFailure increments the consecutive failure counter n. When n reaches
+// limit, it ejects the host with the probability enforcePercent. A limit of 0
+// disables the check.
+func (h *Host) countFailure(n *atomic.Uint32, limit, enforcePercent uint32) {
 	if limit == 0 || n.Add(1) != limit {
 		return
 	}
@@ -173,7 +170,7 @@ func (c *Cluster) eject(h *Host) {
 }
 
 // containsHostLocked reports whether h still belongs to the cluster.
-func (c *Cluster) containsHostLocked(v *configAndHostsSnapshot, h *Host) bool {
+func (c *Cluster) containsHostLocked(v *snapshot, h *Host) bool {
 	if v.dnsCache != nil {
 		return v.dnsCache.containsHost(h)
 	}
@@ -183,7 +180,7 @@ func (c *Cluster) containsHostLocked(v *configAndHostsSnapshot, h *Host) bool {
 // outlierDetectionHostsLocked returns the hosts that outlier detection applies
 // to. For a DYNAMIC_DNS cluster, it also updates the count of ejected hosts,
 // because such a cluster gains and loses hosts without a configuration update.
-func (c *Cluster) outlierDetectionHostsLocked(v *configAndHostsSnapshot) []*Host {
+func (c *Cluster) outlierDetectionHostsLocked(v *snapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
 	}
@@ -201,7 +198,7 @@ func (c *Cluster) outlierDetectionHostsLocked(v *configAndHostsSnapshot) []*Host
 // did. It does not eject h if that would exceed max_ejection_percent of
 // hostCount, the number of hosts in the cluster. The caller must update the
 // priority levels.
-func (c *Cluster) ejectLocked(v *configAndHostsSnapshot, h *Host, hostCount int) bool {
+func (c *Cluster) ejectLocked(v *snapshot, h *Host, hostCount int) bool {
 	cfg := v.cfg.Outlier
 	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {
 		return false
@@ -277,7 +274,7 @@ func (c *Cluster) checkOutliers() {
 		reschedule = reschedule || h.Ejected() || h.outlierState.ejectionMultiplier > 0
 	}
 	if changed {
-		c.rebuildPriorityLevelsLocked()
+		c.rebuildLevelsLocked()
 	}
 	if c.outlierCheckPending.Store(reschedule); reschedule {
 		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
@@ -327,7 +324,7 @@ func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 // reached the threshold in the past outlier detection interval. It sets
 // *changed to true if it ejects a host. The result busy is true if any host had
 // requests in the interval.
-func (c *Cluster) ejectByFailurePercentage(v *configAndHostsSnapshot, hosts []*Host, changed *bool) (busy bool) {
+func (c *Cluster) ejectByFailurePercentage(v *snapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
 	responses, attempts := func(o *outlierState) *outlierDetectionCounters { return &o.responseCounts },
 		func(o *outlierState) *outlierDetectionCounters { return &o.connectAttempts }

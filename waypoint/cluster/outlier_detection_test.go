@@ -37,7 +37,7 @@ func fourHostConfig(o *compiled.OutlierDetection) *compiled.Config {
 
 func reportOutcomes(h *Host, outcomes ...OutlierDetectionResult) {
 	for _, o := range outcomes {
-		h.ReportToOutlierDetection(o)
+		h.ReportOutcome(o)
 	}
 }
 

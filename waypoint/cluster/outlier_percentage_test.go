@@ -43,9 +43,9 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			for i, h := range c.Hosts() {
 				for k := range tt.requests {
 					if i == 0 && k%2 == 1 && k/2 < tt.failing {
-						h.ReportToOutlierDetection(OutcomeServerError)
+						h.ReportOutcome(OutcomeServerError)
 					} else {
-						h.ReportToOutlierDetection(OutcomeSucceeded)
+						h.ReportOutcome(OutcomeSucceeded)
 					}
 				}
 			}
@@ -89,7 +89,7 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		c := m.Get("c")
 		for _, h := range c.Hosts() {
 			for range 10 {
-				h.ReportToOutlierDetection(OutcomeConnectFailed)
+				h.ReportOutcome(OutcomeConnectFailed)
 			}
 		}
 		time.Sleep(11 * time.Second)

@@ -11,11 +11,11 @@ import (
 // A lbPriorityLevel holds the hosts of a cluster that have the same load
 // balancing priority, together with their health totals.
 type lbPriorityLevel struct {
-	loadBalancerHostSet     // usable hosts; all hosts in panic mode
-	healthyHostCount    int // usable hosts, out of hostCount
-	hostCount           int
-	drainingHostCount   int // not counted in hostCount, because they have not failed
-	inPanicMode         bool
+	balancer              // usable hosts; all hosts in panic mode
+	healthyHostCount  int // usable hosts, out of hostCount
+	hostCount         int
+	drainingHostCount int // not counted in hostCount, because they have not failed
+	inPanicMode       bool
 	// maxTrafficFraction is the fraction of all traffic that the level can
 	// accept.
 	maxTrafficFraction float64
@@ -24,16 +24,16 @@ type lbPriorityLevel struct {
 	// weights.
 	localities          []localityHosts
 	totalLocalityWeight float64
-	// lazyConsistentHashTable is set for the hashing policies. It builds the
-	// table on its first call.
-	lazyConsistentHashTable func() consistentHashTable
+	// hashTable is set for the hashing policies. It builds the table on its
+	// first call.
+	hashTable func() consistentHashTable
 }
 
 // localityHosts holds the usable hosts of one locality within a priority level.
 // Its effective weight is the configured LocalityWeight, reduced if many of its
 // hosts are down.
 type localityHosts struct {
-	loadBalancerHostSet
+	balancer
 	hostCount        int
 	configuredWeight uint32
 	effectiveWeight  float64
@@ -69,10 +69,10 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 	for i := range ls {
 		l := &ls[i]
 		if l.inPanicMode {
-			l.loadBalancerHostSet = loadBalancerHostSet{}
+			l.balancer = balancer{}
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
-					h.liveness.excludedFromLoadBalancing.Store(false)
+					h.liveness.excluded.Store(false)
 					l.add(h)
 				}
 			}
@@ -81,18 +81,18 @@ func (c *Cluster) buildPriorityLevelsLocked(hosts []*Host, cfg *compiled.Cluster
 			l.splitByLocality(hosts, uint32(i))
 		}
 		if lb.Policy == compiled.ClientSideWRR {
-			l.weightsFromORCAReports = &loadReportWeightCache{}
+			l.orcaWeights = &loadReportWeightCache{}
 			for k := range l.localities {
-				l.localities[k].weightsFromORCAReports = &loadReportWeightCache{}
+				l.localities[k].orcaWeights = &loadReportWeightCache{}
 			}
 		}
 		switch shares := l.normalizedHostWeights; lb.Policy {
 		case compiled.RingHash:
 			all, size := shares(), lb.MinRingSize
-			l.lazyConsistentHashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
+			l.hashTable = sync.OnceValue(func() consistentHashTable { return newHashRing(all, size) })
 		case compiled.Maglev:
 			all, size := shares(), lb.MaglevTableSize
-			l.lazyConsistentHashTable = sync.OnceValue(func() consistentHashTable { return newMaglevTable(all, size) })
+			l.hashTable = sync.OnceValue(func() consistentHashTable { return newMaglevTable(all, size) })
 		}
 	}
 	return ls
@@ -189,7 +189,7 @@ func (l *lbPriorityLevel) normalizedHostWeights() []normalizedHostWeight {
 // appendNormalizedWeights appends to out the fraction of a consistent hash
 // table that each host in the set should get. size is the fraction for the
 // whole set, and it is divided among the hosts by weight.
-func (g *loadBalancerHostSet) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
+func (g *balancer) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
 	for _, h := range g.hosts {
 		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
 	}
@@ -198,19 +198,19 @@ func (g *loadBalancerHostSet) appendNormalizedWeights(out []normalizedHostWeight
 
 // pickLocality returns the hosts of a locality chosen at random by weight, or
 // all of the level's hosts if the level is not split by locality.
-func (l *lbPriorityLevel) pickLocality() *loadBalancerHostSet {
+func (l *lbPriorityLevel) pickLocality() *balancer {
 	if len(l.localities) == 0 {
-		return &l.loadBalancerHostSet
+		return &l.balancer
 	}
 	x := rand.Float64() * l.totalLocalityWeight
 	for i := range l.localities {
 		if x < l.localities[i].effectiveWeight {
-			return &l.localities[i].loadBalancerHostSet
+			return &l.localities[i].balancer
 		}
 		x -= l.localities[i].effectiveWeight
 	}
 	// Reached only through rounding errors.
-	return &l.localities[len(l.localities)-1].loadBalancerHostSet
+	return &l.localities[len(l.localities)-1].balancer
 }
 
 // In a cluster of at least largeClusterSize hosts, the load balancer's priority
@@ -228,44 +228,44 @@ const (
 // outlier detection has ejected a host. A small cluster is rebuilt immediately,
 // and a large cluster after priorityLevelRebuildDelay. The caller must hold
 // c.mu.
-func (c *Cluster) onEjectedLocked(v *configAndHostsSnapshot) {
+func (c *Cluster) onEjectedLocked(v *snapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
-		c.rebuildPriorityLevelsLocked()
+		c.rebuildLevelsLocked()
 	} else if n == 1 {
-		time.AfterFunc(priorityLevelRebuildDelay, c.rebuildPriorityLevelsIfStale)
+		time.AfterFunc(priorityLevelRebuildDelay, c.refreshLevels)
 	}
 }
 
 // pickNonEjectedHost picks a host that is not ejected, unless its priority
 // level is in panic mode.
-func (c *Cluster) pickNonEjectedHost(v *configAndHostsSnapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickNonEjectedHost(v *snapshot, p *PickContext, attempt int) *Host {
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.
 	const draws = 8
-	h := c.pickHostByLBPolicy(v, p, attempt)
+	h := c.pickByPolicy(v, p, attempt)
 	for i := 1; h != nil && h.Ejected() && c.pendingEjections.Load() > 0; i++ {
 		if i == draws {
-			c.rebuildPriorityLevelsIfStale()
+			c.refreshLevels()
 			v = c.snapshot.Load()
 		}
-		h = c.pickHostByLBPolicy(v, p, attempt+i)
+		h = c.pickByPolicy(v, p, attempt+i)
 	}
 	return h
 }
 
-// rebuildPriorityLevelsIfStale rebuilds the load balancer's priority levels if
-// outlier detection has ejected hosts since they were last built.
-func (c *Cluster) rebuildPriorityLevelsIfStale() {
+// refreshLevels rebuilds the load balancer's priority levels if outlier
+// detection has ejected hosts since they were last built.
+func (c *Cluster) refreshLevels() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pendingEjections.Load() > 0 {
-		c.rebuildPriorityLevelsLocked()
+		c.rebuildLevelsLocked()
 	}
 }
 
-// rebuildPriorityLevelsLocked installs a snapshot whose priority levels reflect
-// the hosts' current health. The caller must hold c.mu.
-func (c *Cluster) rebuildPriorityLevelsLocked() {
+// rebuildLevelsLocked installs a snapshot whose priority levels reflect the
+// hosts' current health. The caller must hold c.mu.
+func (c *Cluster) rebuildLevelsLocked() {
 	v := *c.snapshot.Load()
 	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, v.cfg)
 	c.snapshot.Store(&v)

@@ -5,11 +5,11 @@ import "testing"
 // TestRetryAvoidsExcludedPriorities verifies that the priority levels that a
 // retry wants to avoid get no traffic as long as another level has capacity.
 func TestRetryAvoidsExcludedPriorities(t *testing.T) {
-	hosts := loadBalancerHostSet{hosts: []*Host{{}}}
-	v := &configAndHostsSnapshot{
+	hosts := balancer{hosts: []*Host{{}}}
+	v := &snapshot{
 		priorityLevels: []lbPriorityLevel{
-			{loadBalancerHostSet: hosts, healthyHostCount: 1, hostCount: 1},
-			{loadBalancerHostSet: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
+			{balancer: hosts, healthyHostCount: 1, hostCount: 1},
+			{balancer: hosts, healthyHostCount: 1, hostCount: 1}, {hostCount: 1},
 		},
 	}
 	computePriorityLevelHealth(v.priorityLevels, 0)

@@ -19,9 +19,9 @@ import (
 // as the probe. Otherwise, a client's request is occasionally sent to the host
 // as a trial.
 type hostRecoveryProbe struct {
-	// ticksUntilNextProbe counts down to the next probe, and backoffTicks is
-	// the delay between that probe and the one after it.
-	ticksUntilNextProbe, backoffTicks int
+	// ticksLeft counts down to the next probe, and backoffTicks is the delay
+	// between that probe and the one after it.
+	ticksLeft, backoffTicks int
 	// livenessAfterSuccessfulDial is the state to which the host returns when
 	// it accepts a connection. That is not always Responsive, because a hung
 	// process accepts connections until its backlog is full.
@@ -30,7 +30,7 @@ type hostRecoveryProbe struct {
 	inFlight atomic.Bool
 	cancel   atomic.Pointer[context.CancelFunc] // cancels the probe's dial
 	// max_connections prevented the last probe.
-	wasBlockedByMaxConnections atomic.Bool
+	blockedByLimit atomic.Bool
 }
 
 // These are the limits of the delay between attempts to connect to a host that
@@ -50,11 +50,11 @@ const (
 // start begins probing the host h, which has just gone down. prevState is the
 // host's previous liveness state.
 func (p *hostRecoveryProbe) start(h *Host, prevState HostLiveness) {
-	p.ticksUntilNextProbe, p.backoffTicks, p.livenessAfterSuccessfulDial = 0, minProbeBackoffTicks, prevState
+	p.ticksLeft, p.backoffTicks, p.livenessAfterSuccessfulDial = 0, minProbeBackoffTicks, prevState
 	if h.Liveness() == Unresponsive {
-		p.ticksUntilNextProbe = maxProbeBackoffTicks
+		p.ticksLeft = maxProbeBackoffTicks
 	}
-	p.wasBlockedByMaxConnections.Store(false)
+	p.blockedByLimit.Store(false)
 	p.probeIfDue(h)
 }
 
@@ -62,18 +62,18 @@ func (p *hostRecoveryProbe) probeIfDue(h *Host) {
 	if p.inFlight.Load() {
 		return
 	}
-	if p.ticksUntilNextProbe--; p.ticksUntilNextProbe > 0 {
+	if p.ticksLeft--; p.ticksLeft > 0 {
 		return
 	}
 	if h.Liveness() == Unresponsive {
-		if h.InFlightCount() > 0 && p.ticksUntilNextProbe > -busyHostTrialDelayTicks {
+		if h.InFlightCount() > 0 && p.ticksLeft > -busyHostTrialDelayTicks {
 			return
 		}
-		p.ticksUntilNextProbe = maxProbeBackoffTicks
-		h.cluster.unresponsiveHostToTryNext.Store(h)
+		p.ticksLeft = maxProbeBackoffTicks
+		h.cluster.trialHost.Store(h)
 		return
 	}
-	p.ticksUntilNextProbe, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
+	p.ticksLeft, p.backoffTicks = p.backoffTicks, min(2*p.backoffTicks, maxProbeBackoffTicks)
 	p.inFlight.Store(true)
 	go func() {
 		defer p.inFlight.Store(false)
@@ -92,7 +92,7 @@ func (p *hostRecoveryProbe) probeIfDue(h *Host) {
 // has possibly recovered too, and should take its share of the traffic soon.
 func (p *hostRecoveryProbe) resetBackoff() {
 	if p.backoffTicks > minProbeBackoffTicks {
-		p.ticksUntilNextProbe, p.backoffTicks = 1, minProbeBackoffTicks
+		p.ticksLeft, p.backoffTicks = 1, minProbeBackoffTicks
 		if cancel := p.cancel.Load(); cancel != nil {
 			(*cancel)()
 		}
@@ -127,7 +127,7 @@ func (h *Host) probeConnect() bool {
 			return true
 		}
 		if retried {
-			c.slowDialThresholdTicks.Store(max(c.slowDialThresholdTicks.Load(), 3*ticks))
+			c.slowDialTicks.Store(max(c.slowDialTicks.Load(), 3*ticks))
 			return true
 		}
 	}
@@ -138,15 +138,15 @@ func (h *Host) dialToCheckRecovery() bool {
 	defer cancel()
 	h.liveness.recoveryProbe.cancel.Store(&cancel)
 	full := !h.reserveConnection()
-	h.liveness.recoveryProbe.wasBlockedByMaxConnections.Store(full)
+	h.liveness.recoveryProbe.blockedByLimit.Store(full)
 	if full {
 		return false
 	}
 	// Do not keep the reservation. A probe may wait for seconds, and sessions
 	// to other endpoints would be rejected in the meantime.
 	h.releaseConnection()
-	conn, err := h.dialAndHandshakeOnce(ctx, dialParams{
-		connPoolKey: h.cluster.ConnPoolKeyForTCP(netip.AddrPort{}, netip.AddrPort{}),
+	conn, err := h.dialOnce(ctx, dialParams{
+		connPoolKey: h.cluster.TCPPoolKey(netip.AddrPort{}, netip.AddrPort{}),
 	})
 	if err == nil {
 		_ = conn.Close() // nothing was sent

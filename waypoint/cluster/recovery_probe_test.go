@@ -157,13 +157,13 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			w.setDialResult(0, back)
 			took := w.advanceUntilLivenessState(Responsive)
 			if _, log = w.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
-				w.hostUnderTest.IsExcludedFromLoadBalancing() ||
+				w.hostUnderTest.IsExcluded() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("recovered after %v with log %s, want 6.5s and the recovery logged", took, log)
 			}
-			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.livenessCheckRegistered.Load() {
+			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.monitored.Load() {
 				t.Errorf("got %d connections with checks registered = %v, want 0 and false",
-					w.Stats.ConnectionsActive.Load(), w.livenessCheckRegistered.Load())
+					w.Stats.ConnectionsActive.Load(), w.monitored.Load())
 			}
 			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
@@ -210,17 +210,17 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 			t.Errorf("first Connect() = %v, want ErrHostUnreachable", err)
 		}
 		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(w.slowDialThresholdTicks.Load()) != 6*livenessTicksPerSecond {
+			int(w.slowDialTicks.Load()) != 6*livenessTicksPerSecond {
 			t.Errorf("recovered after %v with a threshold of %d ticks, want 4.25s and %v",
-				took, w.slowDialThresholdTicks.Load(), 6*livenessTicksPerSecond)
+				took, w.slowDialTicks.Load(), 6*livenessTicksPerSecond)
 		}
 		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("second Connect() failed: %v", err)
 		}
 		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.slowDialThresholdTicks.Load()) != 3*livenessTicksPerSecond {
+		if time.Sleep(time.Minute); int(w.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
 			t.Errorf("threshold a minute later = %d ticks, want %v",
-				w.slowDialThresholdTicks.Load(), 3*livenessTicksPerSecond)
+				w.slowDialTicks.Load(), 3*livenessTicksPerSecond)
 		}
 	})
 	// An interruption adds no grace.
@@ -230,9 +230,9 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
 		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
-			w.slowDialThresholdTicks.Load() != 0 {
+			w.slowDialTicks.Load() != 0 {
 			t.Errorf("recovered after %v with a threshold of %d ticks, want 3s and 0",
-				took, w.slowDialThresholdTicks.Load())
+				took, w.slowDialTicks.Load())
 		}
 	})
 }
@@ -260,7 +260,7 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 				t.Errorf("max_connections %d: the host %v with %d connections, want unreachable with 1",
 					limit, w.hostUnderTest.Liveness(), w.hostUnderTest.Stats.ConnectActive.Load())
 			}
-			w.hostUnderTest.RecordResponseForLivenessCheck()
+			w.hostUnderTest.MarkResponsive()
 			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
 				t.Errorf("max_connections %d: waited %v, want a prompt recovery = %v", limit, took, back)
 			}
@@ -365,7 +365,7 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
-			w.hostUnderTest.RecordResponseForLivenessCheck()
+			w.hostUnderTest.MarkResponsive()
 			if took := w.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
 				w.advanceUntilLivenessState(Unresponsive) != time.Minute {
 				t.Errorf("recovered after %v and then the host %v, want %v and unresponsive after a minute",
@@ -416,7 +416,7 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 				time.Sleep(livenessTickInterval)
 				synctest.Wait()
 				f.manager.hboneConnPool.mu.Lock()
-				if len(f.manager.hboneConnPool.connsAwaitingPingAck) > 0 {
+				if len(f.manager.hboneConnPool.pinged) > 0 {
 					at = append(at, time.Since(f.startTime).String())
 				}
 				f.manager.hboneConnPool.mu.Unlock()
@@ -426,7 +426,7 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
 			f.t.Errorf("ping times = %s, want [500ms 7s 24.5s 1m17s 2m18.5s]", got)
 		}
-		h.RecordResponseForLivenessCheck()
+		h.MarkResponsive()
 		if got := pingTimes(2 * time.Minute); got != nil {
 			f.t.Errorf("ping times with no request pending = %s, want none", got)
 		}
@@ -446,7 +446,7 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcludedFromLoadBalancing() ||
+		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcluded() ||
 			f.tunnels[0].closeDescription != "closed at 1.25s" {
 			f.t.Errorf(`the host %v and its idle connection is %q, want unreachable and "closed at 1.25s"`,
 				h.Liveness(), f.tunnels[0].closeDescription)
@@ -469,7 +469,7 @@ func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
 			// The previous value must not matter.
-			h.liveness.excludedFromLoadBalancing.Store(i%2 == 0)
+			h.liveness.excluded.Store(i%2 == 0)
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
 				h.liveness.currentState.Store(int32(Unresponsive))
 			}
@@ -482,7 +482,7 @@ func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 			&compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
-			got += map[bool]string{true: "a", false: "."}[h.IsExcludedFromLoadBalancing()]
+			got += map[bool]string{true: "a", false: "."}[h.IsExcluded()]
 		}
 		if got != c.want {
 			t.Errorf("%+v: excluded hosts = %s, want %v", c, got, c.want)

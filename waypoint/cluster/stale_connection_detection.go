@@ -10,34 +10,34 @@ import (
 // or without verifying the server's name, carries no new request, whether it
 // was idle or busy at the time of the change. Its current requests may finish,
 // unless TLS to the endpoint has been enabled or tightened. See
-// [ConnSettingsVersion.SatisfiesCurrentTLSConfig].
+// [SettingsVersion.HasCurrentTLS].
 
-// A ConnSettingsVersion records which version of a host's connection settings,
-// such as its TLS configuration, was used to open a connection. The version
-// number increases each time these settings change.
-type ConnSettingsVersion struct {
+// A SettingsVersion records which version of a host's connection settings, such
+// as its TLS configuration, was used to open a connection. The version number
+// increases each time these settings change.
+type SettingsVersion struct {
 	dialedHost    *Host
 	versionNumber uint32
 }
 
-// CurrentConnSettingsVersion returns the current version of the host's
-// connection settings, such as its TLS configuration. Call it before dialing,
-// so that a later change to the settings can be detected.
-func (h *Host) CurrentConnSettingsVersion() ConnSettingsVersion {
-	return ConnSettingsVersion{h, h.dialConfigVersion.Load()}
+// SettingsVersion returns the current version of the host's connection
+// settings, such as its TLS configuration. Call it before dialing, so that a
+// later change to the settings can be detected.
+func (h *Host) SettingsVersion() SettingsVersion {
+	return SettingsVersion{h, h.dialConfigVersion.Load()}
 }
 
-// SatisfiesCurrentTLSConfig reports whether a long-lived stream, such as a
-// WebSocket or a TCP session, may continue on a connection that was opened with
-// the settings version w. It returns false if TLS to the endpoint has since
-// been enabled or made stricter.
-func (w ConnSettingsVersion) SatisfiesCurrentTLSConfig() bool {
-	return w.dialedHost == nil || w.versionNumber >= w.dialedHost.oldestVersionWithCurrentTLS.Load()
+// HasCurrentTLS reports whether a long-lived stream, such as a WebSocket or a
+// TCP session, may continue on a connection that was opened with the settings
+// version w. It returns false if TLS to the endpoint has since been enabled or
+// made stricter.
+func (w SettingsVersion) HasCurrentTLS() bool {
+	return w.dialedHost == nil || w.versionNumber >= w.dialedHost.minTLSSettings.Load()
 }
 
 // isUpToDate reports whether w is still the latest version of the host's
 // connection settings, such as its TLS configuration.
-func (w ConnSettingsVersion) isUpToDate() bool {
+func (w SettingsVersion) isUpToDate() bool {
 	return w.versionNumber == w.dialedHost.dialConfigVersion.Load()
 }
 
@@ -56,21 +56,21 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	// Increment after storing the endpoint, so that a reader of the new
 	// generation also sees the new endpoint.
 	newHops := h.dialConfigVersion.Add(1)
-	if isUpstreamTLSAddedOrChanged(oldHops.Hops, ep.Hops, sanCheckAdded) {
-		h.oldestVersionWithCurrentTLS.Store(newHops)
+	if tlsChanged(oldHops.Hops, ep.Hops, sanCheckAdded) {
+		h.minTLSSettings.Store(newHops)
 	}
-	h.closeIdleConnsLocked()
+	h.closeIdleLocked()
 }
 
-// isUpstreamTLSAddedOrChanged reports whether a configuration update adds or
-// changes TLS to an endpoint. Starting to verify the server's name
-// (sanCheckAdded) counts as a change. Removing TLS does not count, because
-// there is then nothing to protect.
+// tlsChanged reports whether a configuration update adds or changes TLS to an
+// endpoint. Starting to verify the server's name (sanCheckAdded) counts as a
+// change. Removing TLS does not count, because there is then nothing to
+// protect.
 //
 // oldHops and newHops are the steps that establish a connection before and
 // after the update. Only the last step, which reaches the endpoint itself, is
 // compared.
-func isUpstreamTLSAddedOrChanged(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
+func tlsChanged(oldHops, newHops []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(newHops)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(oldHops))
 }
@@ -82,13 +82,13 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// closeWhenReplacedByNewHost closes h when a configuration update creates a new
-// Host for the same endpoint. Set tightened if the update enabled TLS to the
-// endpoint or made TLS stricter. In that case, long-lived streams to h, such as
-// WebSockets, must also end.
-func (h *Host) closeWhenReplacedByNewHost(tightened bool) {
+// closeReplaced closes h when a configuration update creates a new Host for the
+// same endpoint. Set tightened if the update enabled TLS to the endpoint or
+// made TLS stricter. In that case, long-lived streams to h, such as WebSockets,
+// must also end.
+func (h *Host) closeReplaced(tightened bool) {
 	if tightened {
-		h.oldestVersionWithCurrentTLS.Store(h.dialConfigVersion.Add(1))
+		h.minTLSSettings.Store(h.dialConfigVersion.Add(1))
 	}
 	h.close()
 }

@@ -136,7 +136,7 @@ type Chain struct {
 	// terminal filter.
 	NetworkFilters []filter.NetworkFilter
 	// NetworkPlan describes the network filters for a recheck after a push.
-	NetworkPlan *recheck.AccessControlFilterList
+	NetworkPlan *recheck.Plan
 	// ReadsServerName is true if a network filter uses the server name from the
 	// client's TLS ClientHello.
 	ReadsServerName bool
@@ -239,7 +239,7 @@ type HTTPManager struct {
 	// router.
 	Filters []Filter
 	// RecheckPlan describes the filters for a recheck after a push.
-	RecheckPlan *recheck.AccessControlFilterList
+	RecheckPlan *recheck.Plan
 
 	Routes     *route.Config
 	AccessLogs []filter.AccessLogger
@@ -272,7 +272,7 @@ type AddressDetector struct {
 // the filter does not implement them.
 type Filter struct {
 	filter.HTTPFilter
-	Responder filter.ResponseHeaderFilter
+	Responder filter.Responder
 	Finisher  filter.RequestEndObserver
 	// IsRecheckStage is true if the filter is a guard or transformer of
 	// [HTTPManager.RecheckPlan]. The request's attributes are saved after it
@@ -281,12 +281,12 @@ type Filter struct {
 }
 
 // NewFilter wraps the HTTP filter f in a [Filter]. It checks once for two
-// optional interfaces of f: [filter.ResponseHeaderFilter], which processes
-// response headers, and [filter.RequestEndObserver], which is called when a
-// request ends.
+// optional interfaces of f: [filter.Responder], which processes response
+// headers, and [filter.RequestEndObserver], which is called when a request
+// ends.
 func NewFilter(f filter.HTTPFilter) Filter {
 	out := Filter{HTTPFilter: f}
-	out.Responder, _ = f.(filter.ResponseHeaderFilter)
+	out.Responder, _ = f.(filter.Responder)
 	out.Finisher, _ = f.(filter.RequestEndObserver)
 	return out
 }

@@ -15,8 +15,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A ResourceValidator checks serialized xDS resources for the errors that would
-// make Envoy reject them. It is not safe for concurrent use.
+// A Validator checks serialized xDS resources for the errors that would make
+// Envoy reject them. It is not safe for concurrent use.
 //
 // To be fast, it caches which parts of a resource, such as filter chains, are
 // valid, and does not check those parts again. With 10,000 Services, one
@@ -28,30 +28,30 @@ import (
 // only the trusted control plane sends resources, and the cache holds at most
 // 2^18 of the 2^64 possible hashes. The compiler's own cache compares the
 // actual bytes.
-type ResourceValidator struct {
+type Validator struct {
 	hashSeed maphash.Seed
-	// recentValidConfigHashes and olderValidConfigHashes are the two
-	// generations of the cache of valid parts.
-	recentValidConfigHashes, olderValidConfigHashes map[uint64]struct{}
-	typeCanContainAnyOrRegex                        map[protoreflect.FullName]bool
+	// validHashes and olderValidConfigHashes are the two generations of the
+	// cache of valid parts.
+	validHashes, olderValidConfigHashes map[uint64]struct{}
+	needsWalk                           map[protoreflect.FullName]bool
 	serializedProtoSplitter
 }
 
-// NewResourceValidator returns a ResourceValidator with an empty cache.
-func NewResourceValidator() *ResourceValidator {
-	return &ResourceValidator{
-		hashSeed: maphash.MakeSeed(), recentValidConfigHashes: map[uint64]struct{}{},
-		typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{},
+// NewResourceValidator returns a Validator with an empty cache.
+func NewResourceValidator() *Validator {
+	return &Validator{
+		hashSeed: maphash.MakeSeed(), validHashes: map[uint64]struct{}{},
+		needsWalk: map[protoreflect.FullName]bool{},
 	}
 }
 
-// maxValidationCacheEntries limits the ResourceValidator's cache of
-// configuration parts, such as filter chains, that are known to be valid. The
-// cache consists of a recent and an older set of hashes, and this is the
-// capacity of each. A mesh of 10,000 Services has 30,000 parts.
+// maxValidationCacheEntries limits the Validator's cache of configuration
+// parts, such as filter chains, that are known to be valid. The cache consists
+// of a recent and an older set of hashes, and this is the capacity of each. A
+// mesh of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
 
-func (c *ResourceValidator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
+func (c *Validator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
 	var h maphash.Hash
 	h.SetSeed(c.hashSeed)
 	_ = h.WriteByte(kind) // never fails
@@ -61,8 +61,8 @@ func (c *ResourceValidator) validationCacheKey(kind byte, parts ...[]byte) uint6
 	return h.Sum64()
 }
 
-func (c *ResourceValidator) isKnownValid(h uint64) bool {
-	if _, ok := c.recentValidConfigHashes[h]; ok {
+func (c *Validator) isKnownValid(h uint64) bool {
+	if _, ok := c.validHashes[h]; ok {
 		return true
 	}
 	if _, ok := c.olderValidConfigHashes[h]; !ok {
@@ -72,17 +72,17 @@ func (c *ResourceValidator) isKnownValid(h uint64) bool {
 	return true
 }
 
-func (c *ResourceValidator) markValid(h uint64) {
-	if len(c.recentValidConfigHashes) >= maxValidationCacheEntries {
-		c.recentValidConfigHashes, c.olderValidConfigHashes = map[uint64]struct{}{}, c.recentValidConfigHashes
+func (c *Validator) markValid(h uint64) {
+	if len(c.validHashes) >= maxValidationCacheEntries {
+		c.validHashes, c.olderValidConfigHashes = map[uint64]struct{}{}, c.validHashes
 	}
-	c.recentValidConfigHashes[h] = struct{}{}
+	c.validHashes[h] = struct{}{}
 }
 
-// validateUnlessKnownValid calls the function check unless the piece of
-// configuration with hash h is known to be valid. If that function adds no
-// error to v, h is cached as valid.
-func (c *ResourceValidator) validateUnlessKnownValid(v *validationErrorCollector, h uint64, check func()) {
+// validateCached calls the function check unless the piece of configuration
+// with hash h is known to be valid. If that function adds no error to v, h is
+// cached as valid.
+func (c *Validator) validateCached(v *errorCollector, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
 	}
@@ -105,12 +105,12 @@ const (
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
-// filterChainValidationErrors returns the errors that a ResourceValidator found
-// in individual filter chains of the listener r.
+// filterChainValidationErrors returns the errors that a Validator found in
+// individual filter chains of the listener r.
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 	if r.lazyListener != nil {
-		for i := range r.lazyListener.undecodedFilterChains {
-			own, _ := errors.AsType[multiValidationError](r.lazyListener.undecodedFilterChains[i].validationErr)
+		for i := range r.lazyListener.rawChains {
+			own, _ := errors.AsType[multiValidationError](r.lazyListener.rawChains[i].validationErr)
 			problems = append(problems, own...)
 		}
 	}
@@ -125,12 +125,12 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become
 // active.
-func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
+func (c *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
 	// Normally only listeners are large.
-	if r.SerializedProtoFields != nil && typeURL != TypeListener {
-		r = Resource{Serialized: bytes.Join(r.SerializedProtoFields, nil)}
+	if r.Fields != nil && typeURL != TypeListener {
+		r = Resource{Serialized: bytes.Join(r.Fields, nil)}
 	}
-	v := &validationErrorCollector{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
+	v := &errorCollector{needsWalk: c.needsWalk}
 	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
 	var err error
 	switch typeURL {
@@ -157,8 +157,8 @@ func (c *ResourceValidator) ValidateUpdate(typeURL, name string, r, old Resource
 // Validation errors are added to v. The returned error reports an unsupported
 // type or a decoding failure. Nested extension configurations that are cached
 // as valid are skipped, and everything else is checked in full.
-func (c *ResourceValidator) decodeAndValidate(v *validationErrorCollector, typeURL, name string, raw []byte) error {
-	m := NewProtoForTypeURL(typeURL)
+func (c *Validator) decodeAndValidate(v *errorCollector, typeURL, name string, raw []byte) error {
+	m := NewMessage(typeURL)
 	if m == nil {
 		return errUnsupportedType
 	}
@@ -169,12 +169,10 @@ func (c *ResourceValidator) decodeAndValidate(v *validationErrorCollector, typeU
 	return nil
 }
 
-func (c *ResourceValidator) checkListener(
-	v *validationErrorCollector, name string, r, old Resource,
-) (*lazyDecodedListener, error) {
-	var before []serializedFilterChain
+func (c *Validator) checkListener(v *errorCollector, name string, r, old Resource) (*lazyDecodedListener, error) {
+	var before []rawChain
 	if old.lazyListener != nil {
-		before = old.lazyListener.undecodedFilterChains
+		before = old.lazyListener.rawChains
 	}
 	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), before)
 	if err != nil {
@@ -201,12 +199,12 @@ func (c *ResourceValidator) checkListener(
 		}
 	}
 	v.checkMessage(l)
-	return &lazyDecodedListener{listener: l, undecodedFilterChains: chains}, nil
+	return &lazyDecodedListener{listener: l, rawChains: chains}, nil
 }
 
 // computeFilterChainNameHash returns the hash of a serialized filter chain's
 // name, or 0 if it has no name.
-func (c *ResourceValidator) computeFilterChainNameHash(chain []byte) uint64 {
+func (c *Validator) computeFilterChainNameHash(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
 		return 0
@@ -218,7 +216,7 @@ func (c *ResourceValidator) computeFilterChainNameHash(chain []byte) uint64 {
 // errors, without adding them to v. i is the chain's index in its listener, for
 // error messages. If the chain is valid, its hash h is added to the cache of
 // valid chains.
-func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i int, raw []byte, h uint64) error {
+func (c *Validator) validateFilterChain(v *errorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
 		return multiValidationError{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
@@ -233,8 +231,8 @@ func (c *ResourceValidator) validateFilterChain(v *validationErrorCollector, i i
 	return nil
 }
 
-func (c *ResourceValidator) checkCluster(v *validationErrorCollector, name string, raw []byte) error {
-	if _, _, err := c.partitionByFieldNumber(raw, protoFieldsUniqueToCluster); err != nil {
+func (c *Validator) checkCluster(v *errorCollector, name string, raw []byte) error {
+	if _, _, err := c.partition(raw, uniqueClusterFields); err != nil {
 		return err
 	}
 	h := c.validationCacheKey(validationCacheKindCluster, c.remainingFields)
@@ -266,14 +264,14 @@ func (c *ResourceValidator) checkCluster(v *validationErrorCollector, name strin
 // typed_config, and adds errors to v. It skips the parts that an earlier call
 // found valid. It returns false if it cannot split the configuration into
 // cacheable parts. The caller must then validate the whole configuration.
-func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb.Any) bool {
+func (c *Validator) checkExtension(v *errorCollector, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
 		return c.checkHCM(v, a)
 	case typeIPMatcher:
 		return c.isValidIPMatcher(v, a)
 	}
-	c.validateUnlessKnownValid(v,
+	c.validateCached(v,
 		c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { v.checkAny(a) })
 	return true
@@ -283,8 +281,8 @@ func (c *ResourceValidator) checkExtension(v *validationErrorCollector, a *anypb
 // all settings other than the routes were found valid earlier, only the routes
 // are validated. checkHCM returns false, and validates nothing, if the message
 // is malformed or has no inline route_config.
-func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) bool {
-	if _, _, err := c.partitionByFieldNumber(a.GetValue(), hcmRouteFieldNumbers); err != nil {
+func (c *Validator) checkHCM(v *errorCollector, a *anypb.Any) bool {
+	if _, _, err := c.partition(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}
@@ -293,7 +291,7 @@ func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) 
 	}
 	h := c.validationCacheKey(validationCacheKindHCM, c.remainingFields)
 	if !c.isKnownValid(h) {
-		c.validateUnlessKnownValid(v, h, func() { v.checkAny(a) })
+		c.validateCached(v, h, func() { v.checkAny(a) })
 		return true
 	}
 	v.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
@@ -304,10 +302,10 @@ func (c *ResourceValidator) checkHCM(v *validationErrorCollector, a *anypb.Any) 
 // range at a time, and skips the ranges that are cached as valid. It returns
 // true if the whole matcher is valid. Otherwise the caller must validate the
 // matcher without the cache, which yields precise error messages.
-func (c *ResourceValidator) isValidIPMatcher(v *validationErrorCollector, a *anypb.Any) bool {
+func (c *Validator) isValidIPMatcher(v *errorCollector, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
 	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
-		c.validateUnlessKnownValid(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
+		c.validateCached(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
 				v.addError("", "%v", err) // discarded below; the caller reports it

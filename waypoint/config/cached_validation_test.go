@@ -25,15 +25,15 @@ func formatErrors(ps []*ValidationError) string {
 
 // validateResourceAndChains returns the validation errors of a serialized
 // resource, including those of its filter chains.
-func (c *ResourceValidator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
+func (c *Validator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
 	return append(problems, filterChainValidationErrors(r)...)
 }
 
-// validateUncached is the reference implementation for testing the
-// ResourceValidator. It validates a fully decoded message without caching.
+// validateUncached is the reference implementation for testing the Validator.
+// It validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
-	v := &validationErrorCollector{typeCanContainAnyOrRegex: map[protoreflect.FullName]bool{}}
+	v := &errorCollector{needsWalk: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
 		v.checkListener(l, len(l.GetFilterChains()))
 		seen := map[string]bool{}
@@ -50,8 +50,8 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 	return v.errs
 }
 
-// TestCachedValidationMatchesUncached verifies that a ResourceValidator reports
-// the same errors as validateUncached, regardless of the contents of its cache.
+// TestCachedValidationMatchesUncached verifies that a Validator reports the
+// same errors as validateUncached, regardless of the contents of its cache.
 func TestCachedValidationMatchesUncached(t *testing.T) {
 	base := loadSampleResources(t)
 	old := NewResourceValidator()
@@ -72,12 +72,12 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 					continue
 				}
 				checked++
-				m := NewProtoForTypeURL(typeURL)
+				m := NewMessage(typeURL)
 				err := proto.Unmarshal(r.Serialized, m)
 				before := base.ByType(typeURL, false)[name].Serialized
 				replacing := NewResourceValidator()
 				replacing.validateResourceAndChains(typeURL, name, before)
-				for variant, c := range map[string]*ResourceValidator{
+				for variant, c := range map[string]*Validator{
 					"new": NewResourceValidator(), "old": old, "again": old, "replacing": replacing,
 				} {
 					var in []byte // the active version
@@ -114,17 +114,17 @@ func TestValidationCacheIsBounded(t *testing.T) {
 	for i := range uint64(3 * maxValidationCacheEntries) {
 		c.markValid(i)
 	}
-	if len(c.recentValidConfigHashes)+len(c.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
+	if len(c.validHashes)+len(c.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
 		c.isKnownValid(0) ||
 		!c.isKnownValid(3*maxValidationCacheEntries-1) || !c.isKnownValid(2*maxValidationCacheEntries) {
 		t.Errorf("the cache has %d and %d entries, want only the most recent, at most %v",
-			len(c.recentValidConfigHashes), len(c.olderValidConfigHashes), 2*maxValidationCacheEntries)
+			len(c.validHashes), len(c.olderValidConfigHashes), 2*maxValidationCacheEntries)
 	}
 }
 
 func BenchmarkCheck(b *testing.B) {
 	res := generateMeshResources(b, 10_000)
-	check := func(b *testing.B, c *ResourceValidator) {
+	check := func(b *testing.B, c *Validator) {
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {

@@ -38,7 +38,7 @@ type warmingFilterChain struct {
 // startChainWarming marks the newly compiled filter chain ch as warming if it
 // needs a resource that has not arrived, such as an extension config. last is
 // the previous version of the chain, or nil.
-func startChainWarming(ch, last *compiledFilterChain) {
+func startChainWarming(ch, last *compiledChain) {
 	switch {
 	case len(ch.pendingResources) == 0:
 	case last == nil:
@@ -55,7 +55,7 @@ func startChainWarming(ch, last *compiledFilterChain) {
 
 // warmingDeadline returns the time at which the filter chain stops waiting for
 // its missing resources.
-func (c *compiledFilterChain) warmingDeadline() time.Time {
+func (c *compiledChain) warmingDeadline() time.Time {
 	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
 		return c.warmingState.startedAt.Add(wasmModuleWaitTimeout)
 	}

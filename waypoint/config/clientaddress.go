@@ -19,7 +19,7 @@ import (
 // compileOriginalIPDetection compiles original_ip_detection_extensions. Any
 // error makes the chain fail closed, because policies depend on the client's
 // address.
-func (c *filterChainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
+func (c *chainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
 		c.addError("original_ip_detection_extensions: cannot be combined with use_remote_address or " +
@@ -35,7 +35,7 @@ func (c *filterChainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnection
 	}
 }
 
-func (c *filterChainCompiler) compileAddressDetector(
+func (c *chainCompiler) compileAddressDetector(
 	x *corev3.TypedExtensionConfig,
 ) (d compiled.AddressDetector, _ error) {
 	e, err := c.unpack(x.GetTypedConfig())

@@ -97,10 +97,9 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 }
 
 // splitIntoRawFields returns the serialized resource r as one byte slice per
-// top-level protobuf field, in Resource.SerializedProtoFields. The xDS client
-// delivers large resources in this form. The map sharedFields interns the
-// slices across calls, so equal fields share memory. If r is malformed, it is
-// returned unchanged.
+// top-level protobuf field, in Resource.Fields. The xDS client delivers large
+// resources in this form. The map sharedFields interns the slices across calls,
+// so equal fields share memory. If r is malformed, it is returned unchanged.
 func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Serialized; len(raw) > 0; {
@@ -113,7 +112,7 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 		}
 		fields, raw = append(fields, sharedFields[string(raw[:n])]), raw[n:]
 	}
-	return Resource{SerializedProtoFields: fields}
+	return Resource{Fields: fields}
 }
 
 func TestGeneratedLargeConfigCompiles(t *testing.T) {
@@ -162,7 +161,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			reportCPUTime(b)
 			for i := range b.N {
 				res.Endpoints[name] = Resource{Serialized: two.Serialized[:len(two.Serialized)*(i%2)]}
-				c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {name}})
+				c.CompileIncrementally(res, Changes{TypeEndpoint: {name}})
 			}
 		})
 	}
@@ -212,7 +211,7 @@ func BenchmarkServiceChange(b *testing.B) {
 					check.ValidateUpdate(TypeListener, "main_internal", res.Listeners["main_internal"],
 						before.Listeners["main_internal"])
 				} else {
-					c.CompileIncrementally(res, ChangedResourceNames{
+					c.CompileIncrementally(res, Changes{
 						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
 					})
 				}

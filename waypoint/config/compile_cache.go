@@ -10,43 +10,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A compiledResourceCache holds the compiled listeners and clusters of the
-// previous configuration, so that a push recompiles only the ones that changed.
-// An entry is reused if its own xDS resource and all resources that it depends
-// on are unchanged.
+// A compileCache holds the compiled listeners and clusters of the previous
+// configuration, so that a push recompiles only the ones that changed. An entry
+// is reused if its own xDS resource and all resources that it depends on are
+// unchanged.
 //
 // Listeners are few, so all of them are checked after any change that affects a
 // listener. Clusters are many, so only those returned by
-// [configCompilation.clustersToRecompile] are checked.
-type compiledResourceCache struct {
+// [compilation.clustersToRecompile] are checked.
+type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
 	// loadedExtensions holds, by ECDS name, the newest version of each HTTP
 	// filter that has finished loading.
 	loadedExtensions map[string]extensionVersion
-	// internalListenersByName of the last compilation.
-	previousInternalListeners map[string]resolvedInternalListener
+	// internalListeners of the last compilation.
+	prevListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
-	internalListenerClusters map[string]*compiled.Cluster
+	internalClusters map[string]*compiled.Cluster
 	// Clusters held back until a secret arrives.
-	clustersAwaitingSecrets    map[string]bool
-	clustersWithIssuesToReport map[string]bool
+	awaitingSecrets    map[string]bool
+	clustersWithIssues map[string]bool
 	// Number of clusters using each secret.
 	secretRefCounts map[SecretRef]int
 
 	clustersByEDSName map[string][]string
-	// previousEDSSubscriptions holds the assignments whose use may have changed
-	// since the last call to [Compiler.EDSChanges], and whether each was in use
-	// at that time.
-	previousEDSSubscriptions map[string]bool
+	// prevEDSNames holds the assignments whose use may have changed since the
+	// last call to [Compiler.EDSChanges], and whether each was in use at that
+	// time.
+	prevEDSNames map[string]bool
 }
 
-func newCompileCache() compiledResourceCache {
-	return compiledResourceCache{
+func newCompileCache() compileCache {
+	return compileCache{
 		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
-		internalListenerClusters: map[string]*compiled.Cluster{}, clustersAwaitingSecrets: map[string]bool{},
-		clustersWithIssuesToReport: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
-		clustersByEDSName: map[string][]string{}, previousEDSSubscriptions: map[string]bool{},
+		internalClusters: map[string]*compiled.Cluster{}, awaitingSecrets: map[string]bool{},
+		clustersWithIssues: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
+		clustersByEDSName: map[string][]string{}, prevEDSNames: map[string]bool{},
 		loadedExtensions: map[string]extensionVersion{},
 	}
 }
@@ -67,9 +67,9 @@ func computeDigest(b []byte) (d serializedConfigHash) {
 // compiled chain or cluster can be reused until one of these dependencies
 // changes.
 type resourceDependencies struct {
-	resourceLookups           []xdsResourceDependency
-	internalListenersUsed     []internalListenerLookup
-	resourcesAwaitedByFilters []*filter.AwaitedResource
+	resourceLookups []xdsResourceDependency
+	listeners       []internalListenerLookup
+	awaited         []*filter.AwaitedResource
 }
 
 // A xdsResourceDependency records the result of looking up a resource, which
@@ -98,15 +98,15 @@ type resolvedInternalListener struct {
 	tunnelingListener        *tunnelingListener
 }
 
-// A dependencyRecorder looks up xDS resources and internal listeners for the
-// filter chain or cluster that is being compiled. It records each lookup, so
-// that a later push can tell whether the chain or cluster must be recompiled.
-type dependencyRecorder struct {
-	*configCompilation
+// A depRecorder looks up xDS resources and internal listeners for the filter
+// chain or cluster that is being compiled. It records each lookup, so that a
+// later push can tell whether the chain or cluster must be recompiled.
+type depRecorder struct {
+	*compilation
 	dependenciesSoFar resourceDependencies
 }
 
-func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, bool) {
+func (r *depRecorder) lookupResource(typeURL, name string) (Resource, bool) {
 	x, ok := r.resources.ByType(typeURL, false)[name]
 	r.dependenciesSoFar.resourceLookups = append(r.dependenciesSoFar.resourceLookups,
 		xdsResourceDependency{typeURL, name, ok, x.Serialized})
@@ -116,22 +116,22 @@ func (r *dependencyRecorder) lookupResource(typeURL, name string) (Resource, boo
 // lookupListener returns the compiled form of the named internal listener. It
 // records the result as a dependency of the filter chain or cluster that is
 // being compiled.
-func (r *dependencyRecorder) lookupListener(listener string) resolvedInternalListener {
-	inputs := internalListenerLookup{listener, r.internalListenersByName[listener]}
+func (r *depRecorder) lookupListener(listener string) resolvedInternalListener {
+	inputs := internalListenerLookup{listener, r.internalListeners[listener]}
 	// A cluster's endpoints usually refer to the same listener.
-	if !slices.Contains(r.dependenciesSoFar.internalListenersUsed, inputs) {
-		r.dependenciesSoFar.internalListenersUsed = append(r.dependenciesSoFar.internalListenersUsed, inputs)
+	if !slices.Contains(r.dependenciesSoFar.listeners, inputs) {
+		r.dependenciesSoFar.listeners = append(r.dependenciesSoFar.listeners, inputs)
 	}
 	return inputs.resolvedInternalListener
 }
 
-// dependenciesUnchanged reports whether a compiled filter chain or cluster can
-// be reused. That is the case if all xDS resources and internal listeners
-// listed in inputs are unchanged.
+// depsUnchanged reports whether a compiled filter chain or cluster can be
+// reused. That is the case if all xDS resources and internal listeners listed
+// in inputs are unchanged.
 //
 // As a side effect, it makes inputs refer to the latest copy of each unchanged
 // resource, so that older copies can be garbage collected.
-func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) bool {
+func (g *compilation) depsUnchanged(inputs *resourceDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
 		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
@@ -140,17 +140,17 @@ func (g *configCompilation) dependenciesUnchanged(inputs *resourceDependencies) 
 		}
 		prev.serializedResource = r.Serialized
 	}
-	return !slices.ContainsFunc(inputs.resourcesAwaitedByFilters,
+	return !slices.ContainsFunc(inputs.awaited,
 		func(p *filter.AwaitedResource) bool { return p.IsDoneLoading() }) &&
-		g.referencedListenersUnchanged(inputs)
+		g.listenersUnchanged(inputs)
 }
 
-// referencedListenersUnchanged reports whether the internal listeners that a
-// compiled filter chain or cluster depends on still resolve to the same
-// compiled listener or tunnel forwarder.
-func (g *configCompilation) referencedListenersUnchanged(inputs *resourceDependencies) bool {
-	return !slices.ContainsFunc(inputs.internalListenersUsed, func(prev internalListenerLookup) bool {
-		return g.internalListenersByName[prev.listenerName] != prev.resolvedInternalListener
+// listenersUnchanged reports whether the internal listeners that a compiled
+// filter chain or cluster depends on still resolve to the same compiled
+// listener or tunnel forwarder.
+func (g *compilation) listenersUnchanged(inputs *resourceDependencies) bool {
+	return !slices.ContainsFunc(inputs.listeners, func(prev internalListenerLookup) bool {
+		return g.internalListeners[prev.listenerName] != prev.resolvedInternalListener
 	})
 }
 
@@ -158,7 +158,7 @@ func (g *configCompilation) referencedListenersUnchanged(inputs *resourceDepende
 // recompiled. A cluster is affected if it changed, if its endpoints changed, if
 // an internal listener that it refers to changed, or if its wait for secrets is
 // over.
-func (g *configCompilation) clustersToRecompile(changed ChangedResourceNames) map[string]bool {
+func (g *compilation) clustersToRecompile(changed Changes) map[string]bool {
 	touched := map[string]bool{}
 	add := func(names []string) {
 		for _, name := range names {
@@ -169,22 +169,22 @@ func (g *configCompilation) clustersToRecompile(changed ChangedResourceNames) ma
 	for _, name := range changed[TypeEndpoint] {
 		add(g.clustersByEDSName[name])
 	}
-	if !maps.Equal(g.internalListenersByName, g.previousInternalListeners) {
+	if !maps.Equal(g.internalListeners, g.prevListeners) {
 		for name, c := range g.clusters {
-			if !g.referencedListenersUnchanged(&c.dependencies) {
+			if !g.listenersUnchanged(&c.dependencies) {
 				touched[name] = true
 			}
 		}
 	}
-	for name := range g.clustersAwaitingSecrets {
-		if g.isDoneWaitingForSecrets(g.clusters[name].settingsWithoutEndpoints) {
+	for name := range g.awaitingSecrets {
+		if g.secretWaitOver(g.clusters[name].settings) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
-	for _, t := range g.internalListenersByName {
+	for _, t := range g.internalListeners {
 		if t.tunnelingListener != nil {
-			if c := g.clusters[t.tunnelingListener.upstreamCluster.name]; c != nil && c.clusterWithEndpoints == nil {
+			if c := g.clusters[t.tunnelingListener.upstreamCluster.name]; c != nil && c.cluster == nil {
 				touched[t.tunnelingListener.upstreamCluster.name] = true
 			}
 		}
@@ -195,9 +195,9 @@ func (g *configCompilation) clustersToRecompile(changed ChangedResourceNames) ma
 // storeCluster adds the named cluster to the cache, replacing any entry with
 // that name, and returns the new entry. raw is the serialized Cluster resource,
 // and b holds its compiled settings without endpoints.
-func (m *compiledResourceCache) storeCluster(name string, raw []byte, b *compiledClusterSettings) *compiledCluster {
+func (m *compileCache) storeCluster(name string, raw []byte, b *clusterSettings) *compiledCluster {
 	m.removeCluster(name)
-	now := &compiledCluster{serializedCluster: raw, settingsWithoutEndpoints: b}
+	now := &compiledCluster{serializedCluster: raw, settings: b}
 	m.clusters[name] = now
 	for _, s := range b.secrets {
 		m.secretRefCounts[s]++
@@ -206,28 +206,28 @@ func (m *compiledResourceCache) storeCluster(name string, raw []byte, b *compile
 		m.markEDSSubscriptionChanged(b.edsName)
 		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
 	}
-	if b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 {
-		m.clustersAwaitingSecrets[name] = true
+	if b.fallback != nil && len(b.fallback.awaitedSecrets) > 0 {
+		m.awaitingSecrets[name] = true
 	}
 	return now
 }
 
 // removeCluster removes the named cluster from the cache and its indexes.
-func (m *compiledResourceCache) removeCluster(name string) {
+func (m *compileCache) removeCluster(name string) {
 	old := m.clusters[name]
 	if old == nil {
 		return
 	}
 	delete(m.clusters, name)
-	delete(m.clustersAwaitingSecrets, name)
-	delete(m.internalListenerClusters, name)
-	delete(m.clustersWithIssuesToReport, name)
-	for _, s := range old.settingsWithoutEndpoints.secrets {
+	delete(m.awaitingSecrets, name)
+	delete(m.internalClusters, name)
+	delete(m.clustersWithIssues, name)
+	for _, s := range old.settings.secrets {
 		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
 			delete(m.secretRefCounts, s)
 		}
 	}
-	if eds := old.settingsWithoutEndpoints.edsName; eds != "" {
+	if eds := old.settings.edsName; eds != "" {
 		m.markEDSSubscriptionChanged(eds)
 		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
 			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
@@ -236,9 +236,9 @@ func (m *compiledResourceCache) removeCluster(name string) {
 	}
 }
 
-func (m *compiledResourceCache) markEDSSubscriptionChanged(name string) {
-	if _, noted := m.previousEDSSubscriptions[name]; !noted {
-		m.previousEDSSubscriptions[name] = m.clustersByEDSName[name] != nil
+func (m *compileCache) markEDSSubscriptionChanged(name string) {
+	if _, noted := m.prevEDSNames[name]; !noted {
+		m.prevEDSNames[name] = m.clustersByEDSName[name] != nil
 	}
 }
 
@@ -250,7 +250,7 @@ func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.cluste
 // EDSChanges returns the names added to and removed from [Compiler.EDSNames]
 // since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
-	for name, before := range c.previousEDSSubscriptions {
+	for name, before := range c.prevEDSNames {
 		switch inUse := c.clustersByEDSName[name] != nil; {
 		case inUse && !before:
 			added = append(added, name)
@@ -258,7 +258,7 @@ func (c *Compiler) EDSChanges() (added, removed []string) {
 			removed = append(removed, name)
 		}
 	}
-	c.previousEDSSubscriptions = map[string]bool{}
+	c.prevEDSNames = map[string]bool{}
 	return added, removed
 }
 

@@ -21,7 +21,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
-	hinted.disableFallbackToOldConfig, unhinted.disableFallbackToOldConfig = true, true
+	hinted.noFallback, unhinted.noFallback = true, true
 	hinted.Compile(res)
 	unhinted.Compile(res)
 	for step := range randomTestIterations(300) {
@@ -37,7 +37,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		case 2:
 			set[name] = Resource{Serialized: full[name].Serialized[:r.IntN(len(full[name].Serialized))]}
 		}
-		a, ra := hinted.CompileIncrementally(res, ChangedResourceNames{typeURL: {name}}), hinted.Report()
+		a, ra := hinted.CompileIncrementally(res, Changes{typeURL: {name}}), hinted.Report()
 		b, rb := unhinted.Compile(res)
 		fresh := New(fakeOptions())
 		c, rc := fresh.Compile(res)
@@ -47,8 +47,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
 				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
 		}
-		for _, x := range []*UnsupportedConfigReport{ra, rb} {
-			if x.FieldCountBySupportLevel != rc.FieldCountBySupportLevel ||
+		for _, x := range []*Report{ra, rb} {
+			if x.FieldCounts != rc.FieldCounts ||
 				!reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) ||
 				!reflect.DeepEqual(x.FailClosedResources, rc.FailClosedResources) ||
 				!reflect.DeepEqual(x.Notes, rc.Notes) {
@@ -70,11 +70,11 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.FieldCountBySupportLevel, want.UnsupportedFields = fieldCountBySupportLevel{},
+	want.FieldCounts, want.UnsupportedFields = fieldCounts{},
 		slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
 			func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
 	if got := c.ReportConfigProblems(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
-		!slices.Equal(got.UnappliedResources, want.UnappliedResources) ||
+		!slices.Equal(got.Unapplied, want.Unapplied) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {
 		t.Errorf("ReportConfigProblems() =\n%+v\nwant the problems in the full report:\n%+v", *got, want)

@@ -26,57 +26,57 @@ const defaultClusterConnectTimeout = 5 * time.Second
 
 // A compiledCluster is a compiled Cluster together with its endpoints.
 type compiledCluster struct {
-	serializedCluster        []byte
-	settingsWithoutEndpoints *compiledClusterSettings
-	// clusterWithEndpoints is the cluster built from base and inputs. It is nil
-	// until the endpoints have been compiled.
-	clusterWithEndpoints *compiled.Cluster
-	dependencies         resourceDependencies
-	edsFieldSupportStats *xdsFieldSupportStats // nil if there is no EDS assignment
+	serializedCluster []byte
+	settings          *clusterSettings
+	// cluster is the cluster built from base and inputs. It is nil until the
+	// endpoints have been compiled.
+	cluster      *compiled.Cluster
+	dependencies resourceDependencies
+	edsStats     *fieldStats // nil if there is no EDS assignment
 	// endpointCache holds the compiled endpoints of a large assignment for
 	// reuse.
 	endpointCache map[serializedConfigHash]compiledEndpoint
 }
 
-// A compiledClusterSettings is the compiled form of an xDS Cluster resource
-// without its endpoints. It is recompiled only when the Cluster resource
-// changes, and is immutable.
-type compiledClusterSettings struct {
+// A clusterSettings is the compiled form of an xDS Cluster resource without its
+// endpoints. It is recompiled only when the Cluster resource changes, and is
+// immutable.
+type clusterSettings struct {
 	// clusterTemplate is copied for each assignment, and its endpoints,
 	// internal listener, DNS names and original destination are then filled in.
-	clusterTemplate        compiled.Cluster
-	discoveryType          clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
-	edsName                string                          // empty if the endpoints are inline
-	inlineAssignment       *endpointv3.ClusterLoadAssignment
-	defaultTransportSocket *transportSocket
-	transportSocketMatches []transportSocketMatch
-	originalDstConfig      *clusterv3.Cluster_OriginalDstLbConfig
-	secrets                []SecretRef
-	xdsFieldStats          []*xdsFieldSupportStats
-	reportNotes            []string
-	// fallbackToOlderVersion is non-nil if this is an older version, kept
-	// because the newest one cannot be applied.
-	fallbackToOlderVersion *pendingClusterUpdate
-	// securitySettingsFailedToCompile is true if the settings that secure
-	// upstream connections could not be compiled.
-	securitySettingsFailedToCompile bool
+	clusterTemplate   compiled.Cluster
+	discoveryType     clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
+	edsName           string                          // empty if the endpoints are inline
+	inlineAssignment  *endpointv3.ClusterLoadAssignment
+	defaultSocket     *transportSocket
+	socketMatches     []transportSocketMatch
+	originalDstConfig *clusterv3.Cluster_OriginalDstLbConfig
+	secrets           []SecretRef
+	xdsFieldStats     []*fieldStats
+	reportNotes       []string
+	// fallback is non-nil if this is an older version, kept because the newest
+	// one cannot be applied.
+	fallback *pendingClusterUpdate
+	// securityFailed is true if the settings that secure upstream connections
+	// could not be compiled.
+	securityFailed bool
 }
 
 // compileCluster returns the named cluster with its endpoints. It reuses the
 // previous result if the inputs are unchanged.
-func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
+func (g *compilation) compileCluster(name string) *compiled.Cluster {
 	c := g.updateCachedClusterSettings(name, g.resources.Clusters[name])
-	if c.clusterWithEndpoints != nil && g.dependenciesUnchanged(&c.dependencies) {
-		return c.clusterWithEndpoints
+	if c.cluster != nil && g.depsUnchanged(&c.dependencies) {
+		return c.cluster
 	}
-	from := &dependencyRecorder{configCompilation: g}
+	from := &depRecorder{compilation: g}
 	var cla *endpointv3.ClusterLoadAssignment
 	var large *lazyLoadAssignment
-	var usage *xdsFieldSupportStats
+	var usage *fieldStats
 	var err error
-	if c.settingsWithoutEndpoints.edsName != "" {
-		if r, ok := from.lookupResource(TypeEndpoint, c.settingsWithoutEndpoints.edsName); ok &&
-			len(r.Serialized) >= largeLoadAssignmentThresholdBytes {
+	if c.settings.edsName != "" {
+		if r, ok := from.lookupResource(TypeEndpoint, c.settings.edsName); ok &&
+			len(r.Serialized) >= largeAssignmentBytes {
 			large, err = r.decodeLoadAssignmentLazily()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
@@ -85,22 +85,22 @@ func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 			}
 		}
 	}
-	out := c.settingsWithoutEndpoints.buildCluster(cla, from)
+	out := c.settings.buildCluster(cla, from)
 	if large != nil && err == nil {
 		usage, err = g.compileEndpointsIncrementally(c, out, large, from)
 	}
 	if err == nil && usage != nil {
-		err = checkForFieldsUnsafeToIgnore(usage)
+		err = checkUnsafeFields(usage)
 	}
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.clusterWithEndpoints, c.dependencies, c.edsFieldSupportStats = out, from.dependenciesSoFar, usage
-	if delete(g.clustersWithIssuesToReport, name); c.hasProblems() {
-		g.clustersWithIssuesToReport[name] = true
+	c.cluster, c.dependencies, c.edsStats = out, from.dependenciesSoFar, usage
+	if delete(g.clustersWithIssues, name); c.hasProblems() {
+		g.clustersWithIssues[name] = true
 	}
-	if delete(g.internalListenerClusters, name); out.InternalListener != nil {
-		g.internalListenerClusters[name] = out
+	if delete(g.internalClusters, name); out.InternalListener != nil {
+		g.internalClusters[name] = out
 	}
 	return out
 }
@@ -109,33 +109,33 @@ func (g *configCompilation) compileCluster(name string) *compiled.Cluster {
 // cluster up to date and returns the entry. It recompiles the cluster's
 // settings, but not its endpoints, in two cases: the xDS resource r has
 // changed, or a wait for the cluster's TLS secrets has ended.
-func (g *configCompilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
+func (g *compilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
 	raw, old := r.Serialized, g.clusters[name]
 	if old == nil {
 		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.serializedCluster, raw) && !g.isDoneWaitingForSecrets(old.settingsWithoutEndpoints) {
+	if equalBytes(old.serializedCluster, raw) && !g.secretWaitOver(old.settings) {
 		old.serializedCluster = raw
 		return old
 	}
 	return g.storeCluster(name, raw,
-		g.newestOrLastGoodCluster(old.settingsWithoutEndpoints, g.compileClusterSettings(name, raw)))
+		g.newestOrLastGoodCluster(old.settings, g.compileClusterSettings(name, raw)))
 }
 
 // compileClusterSettings compiles the serialized xDS Cluster raw, except for
 // its endpoints. Many clusters differ only in a few fields such as the name
-// (see [protoFieldsUniqueToCluster]). The settings that such clusters have in
-// common are compiled only once.
-func (g *configCompilation) compileClusterSettings(name string, raw []byte) *compiledClusterSettings {
-	failed := func(err error) *compiledClusterSettings {
+// (see [uniqueClusterFields]). The settings that such clusters have in common
+// are compiled only once.
+func (g *compilation) compileClusterSettings(name string, raw []byte) *clusterSettings {
+	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &compiledClusterSettings{
-			clusterTemplate:                 compiled.Cluster{Name: name, ConfigErr: err},
-			defaultTransportSocket:          &transportSocket{configErr: err},
-			securitySettingsFailedToCompile: true,
+		return &clusterSettings{
+			clusterTemplate: compiled.Cluster{Name: name, ConfigErr: err},
+			defaultSocket:   &transportSocket{configErr: err},
+			securityFailed:  true,
 		}
 	}
-	own, rest, err := g.commonSettingsCache.partitionByFieldNumber(raw, protoFieldsUniqueToCluster)
+	own, rest, err := g.commonSettingsCache.partition(raw, uniqueClusterFields)
 	if err != nil {
 		return failed(err)
 	}
@@ -147,9 +147,9 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 		}
 		d := newAnyDecoder()
 		shared = d.compileCommonClusterFields(m)
-		shared.xdsFieldStats = []*xdsFieldSupportStats{g.fieldCounter.countFields(d, m)}
+		shared.xdsFieldStats = []*fieldStats{g.fieldCounter.countFields(d, m)}
 		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
-			checkForFieldsUnsafeToIgnore(shared.xdsFieldStats...))
+			checkUnsafeFields(shared.xdsFieldStats...))
 		g.commonSettingsCache.clusterSettingsByConfig[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
@@ -160,23 +160,23 @@ func (g *configCompilation) compileClusterSettings(name string, raw []byte) *com
 	b.clusterTemplate.Name = name
 	b.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), g.fieldCounter.countFields(newAnyDecoder(), m))
 	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr,
-		checkForFieldsUnsafeToIgnore(b.xdsFieldStats[1:]...))
+		checkUnsafeFields(b.xdsFieldStats[1:]...))
 	return b
 }
 
-// protoFieldsUniqueToCluster lists the protobuf field numbers of the xDS
-// Cluster fields that differ from cluster to cluster, such as the name. The
-// remaining fields are often identical, for example for all Services without a
+// uniqueClusterFields lists the protobuf field numbers of the xDS Cluster
+// fields that differ from cluster to cluster, such as the name. The remaining
+// fields are often identical, for example for all Services without a
 // DestinationRule. The compiler compiles identical remaining fields only once.
-var protoFieldsUniqueToCluster = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
+var uniqueClusterFields = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
 // compileCommonClusterFields compiles the fields of c that are often identical
 // across clusters, such as timeouts and load balancing. It skips per-cluster
-// fields such as the name (see [protoFieldsUniqueToCluster]). After any error,
-// the whole cluster fails closed, and requests to it get a 503.
-func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *compiledClusterSettings {
-	b := &compiledClusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
+// fields such as the name (see [uniqueClusterFields]). After any error, the
+// whole cluster fails closed, and requests to it get a 503.
+func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSettings {
+	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.clusterTemplate
 	errs := []error{b.setType(d, c)}
 	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultClusterConnectTimeout)
@@ -189,20 +189,20 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
 	b.reportNotes = append(b.reportNotes, notes...)
-	b.securitySettingsFailedToCompile = err != nil || c.GetTransportSocketMatcher() != nil
+	b.securityFailed = err != nil || c.GetTransportSocketMatcher() != nil
 
-	b.defaultTransportSocket = d.compileTransportSocket(c.GetTransportSocket())
-	errs = append(errs, b.defaultTransportSocket.configErr)
-	b.securitySettingsFailedToCompile = b.securitySettingsFailedToCompile || b.defaultTransportSocket.configErr != nil
+	b.defaultSocket = d.compileSocket(c.GetTransportSocket())
+	errs = append(errs, b.defaultSocket.configErr)
+	b.securityFailed = b.securityFailed || b.defaultSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
-		t := d.compileTransportSocket(m.GetTransportSocket())
+		t := d.compileSocket(m.GetTransportSocket())
 		errs = append(errs, t.configErr)
-		b.securitySettingsFailedToCompile = b.securitySettingsFailedToCompile || t.configErr != nil
+		b.securityFailed = b.securityFailed || t.configErr != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
 		}
-		b.transportSocketMatches = append(b.transportSocketMatches, transportSocketMatch{m.GetName(), match, t})
+		b.socketMatches = append(b.socketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
 		b.configureDynamicDNSDialing()
@@ -222,9 +222,8 @@ func (d *protoAnyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *comp
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.TypeName))
 		}
 	}
-	b.secrets, out.SendsProxyHeader = b.defaultTransportSocket.secrets,
-		b.defaultTransportSocket.sendsProxyProtocolHeader()
-	for _, m := range b.transportSocketMatches {
+	b.secrets, out.SendsProxyHeader = b.defaultSocket.secrets, b.defaultSocket.sendsProxyProtocolHeader()
+	for _, m := range b.socketMatches {
 		b.secrets = append(b.secrets, m.secrets...)
 		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyProtocolHeader()
 	}
@@ -241,9 +240,9 @@ func compileTCPKeepalive(k *corev3.TcpKeepalive) *net.KeepAliveConfig {
 
 // cloneWithNameAndEndpoints returns a copy of b with the name, metadata and
 // endpoint source of the cluster c filled in. The receiver b holds only the
-// settings that many clusters have in common. See [protoFieldsUniqueToCluster]
-// for the fields that come from c.
-func (b *compiledClusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *compiledClusterSettings {
+// settings that many clusters have in common. See [uniqueClusterFields] for the
+// fields that come from c.
+func (b *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clusterSettings {
 	clone := *b
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()
@@ -266,7 +265,7 @@ func (b *compiledClusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster
 	return &clone
 }
 
-func (b *compiledClusterSettings) setType(d *protoAnyDecoder, c *clusterv3.Cluster) error {
+func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
 		return b.compileDynamicDNS(d, ct)
 	}
@@ -289,7 +288,7 @@ func (b *compiledClusterSettings) setType(d *protoAnyDecoder, c *clusterv3.Clust
 
 // setServiceNameForTelemetry records, for telemetry, the Service that istiod
 // names in the cluster metadata m.
-func (b *compiledClusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
+func (b *clusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
@@ -302,9 +301,7 @@ func (b *compiledClusterSettings) setServiceNameForTelemetry(m *corev3.Metadata)
 
 // buildCluster combines the cluster settings b with the endpoints in cla and
 // returns the complete cluster. cla is nil if no EDS assignment has arrived.
-func (b *compiledClusterSettings) buildCluster(
-	cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
-) *compiled.Cluster {
+func (b *clusterSettings) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *depRecorder) *compiled.Cluster {
 	c := b.clusterTemplate
 	c.Warm = true
 	if b.edsName != "" {
@@ -333,9 +330,9 @@ func (b *compiledClusterSettings) buildCluster(
 
 // buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
 // which dials the tunnel's own destination without HBONE.
-func (b *compiledClusterSettings) buildOriginalDst() *compiled.OriginalDst {
+func (b *clusterSettings) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
-	layers := b.defaultTransportSocket.tlsAndProxyProtocolLayers
+	layers := b.defaultSocket.layers
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
 			return append(plainTCPConnectionLayers(withPort(dst, port)), layers...)

@@ -29,8 +29,8 @@ func plainTCPConnectionLayers(a netip.AddrPort) []compiled.Hop {
 }
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *compiledClusterSettings) compileEndpoints(
-	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *dependencyRecorder,
+func (b *clusterSettings) compileEndpoints(
+	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *depRecorder,
 ) {
 	total := 0
 	for _, loc := range cla.GetEndpoints() {
@@ -38,7 +38,7 @@ func (b *compiledClusterSettings) compileEndpoints(
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
-		clusterSettings: b, cluster: c, dependencyRecorder: from, seenEndpointKeys: map[string]bool{},
+		clusterSettings: b, cluster: c, depRecorder: from, seenEndpointKeys: map[string]bool{},
 		clusterHasOneEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
@@ -51,9 +51,9 @@ func (b *compiledClusterSettings) compileEndpoints(
 
 // An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
-	clusterSettings       *compiledClusterSettings
+	clusterSettings       *clusterSettings
 	cluster               *compiled.Cluster
-	dependencyRecorder    *dependencyRecorder
+	depRecorder           *depRecorder
 	seenEndpointKeys      map[string]bool // as in Envoy, the first duplicate wins
 	clusterHasOneEndpoint bool
 }
@@ -95,7 +95,7 @@ func (l *endpointBuilder) sortByPriority() {
 
 // newEndpoint converts the xDS endpoint lb in the locality loc to a compiled
 // endpoint. The caller still has to set its connection layers (Hops).
-func (b *compiledClusterSettings) newEndpoint(
+func (b *clusterSettings) newEndpoint(
 	loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint,
 ) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
@@ -185,7 +185,7 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, e *endpointv3
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
-		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.tlsAndProxyProtocolLayers...)
+		ep.Hops = append(plainTCPConnectionLayers(ep.Address), t.layers...)
 		if ep.Hops[0].FallbackAddrs, err = additionalAddresses(e); err != nil {
 			ep.Hops = nil
 			return err
@@ -194,7 +194,7 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, e *endpointv3
 		return nil
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
-	ep.Hops = slices.Clone(t.tlsAndProxyProtocolLayers) // the resolver prepends the dial
+	ep.Hops = slices.Clone(t.layers) // the resolver prepends the dial
 	c.DNS.Names = append(c.DNS.Names,
 		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
@@ -215,7 +215,7 @@ func additionalAddresses(e *endpointv3.Endpoint) ([]string, error) {
 }
 
 func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
-	switch to := l.dependencyRecorder.lookupListener(listener); {
+	switch to := l.depRecorder.lookupListener(listener); {
 	case to.tunnelingListener != nil:
 		return l.addHBONEEndpoint(ep, to.tunnelingListener, t)
 	case to.listenerWithFilterChains == nil:
@@ -240,12 +240,12 @@ func (l *endpointBuilder) addHBONEEndpoint(
 		l.cluster.OriginalDst, err = compileTunnelToOriginalDst(p, t)
 		return err
 	}
-	hops, err := p.buildDialStepsToEndpoint(env)
+	hops, err := p.buildHops(env)
 	if err != nil {
 		return err
 	}
-	ep.Hops = slices.Concat(hops, t.tlsAndProxyProtocolLayers)
-	local, _ := env.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
+	ep.Hops = slices.Concat(hops, t.layers)
+	local, _ := env.lookupMetadata(originalDstNamespace, originalDstKey)
 	// If local is not an address, peer metadata is found by other means.
 	ep.Address, _ = netip.ParseAddrPort(local)
 	l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
@@ -258,14 +258,14 @@ func (l *endpointBuilder) addHBONEEndpoint(
 // which opens the CONNECT tunnel. t is the cluster's transport socket.
 func compileTunnelToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.buildDialStepsToEndpoint(internalListenerConnInfo{
+		h, err := p.buildHops(internalListenerConnInfo{
 			upstreamTransportSocket: t,
 			filterState:             map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
 		if err != nil {
 			return nil, err
 		}
-		return append(h, t.tlsAndProxyProtocolLayers...), nil
+		return append(h, t.layers...), nil
 	}
 	// The TEST-NET-1 address is only used to check that hops can be computed.
 	probe := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, 1}), 1)

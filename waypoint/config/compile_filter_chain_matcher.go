@@ -29,25 +29,25 @@ import (
 // until one yields a match. A shorter prefix that is marked exclusive is not
 // used as a fallback.
 type matcherCompiler struct {
-	comp                *configCompilation
-	listener            *compiledListener               // owner of the matcher
-	chainsByName        map[string]*compiledFilterChain // the first chain with each name
-	hasUniqueChainNames bool
-	decoder             *protoAnyDecoder
-	listenerBeingBuilt  *compiled.InternalListener
-	// chainSelectionErrors describes the leaves that cannot be represented or
-	// that name a missing chain.
-	chainSelectionErrors []string
+	comp         *compilation
+	listener     *compiledListener         // owner of the matcher
+	chainsByName map[string]*compiledChain // the first chain with each name
+	uniqueNames  bool
+	decoder      *anyDecoder
+	result       *compiled.InternalListener
+	// errs describes the leaves that cannot be represented or that name a
+	// missing chain.
+	errs []string
 	// chainRefs records the chain names that were resolved.
 	chainRefs []filterChainRef
 
-	// ipRangesFromPreviousPush holds the IP ranges of the previous compilation,
-	// for reuse. ipRanges collects those of this compilation.
-	ipRangesFromPreviousPush previouslyCompiledItems[compiledIPRange]
-	ipRanges                 []*compiledIPRange
+	// prevRanges holds the IP ranges of the previous compilation, for reuse.
+	// ipRanges collects those of this compilation.
+	prevRanges previousItems[compiledIPRange]
+	ipRanges   []*compiledIPRange
 	// ipMatcherFieldStats covers the IPMatcher, which is skipped when the
 	// listener's fields are counted.
-	ipMatcherFieldStats []*xdsFieldSupportStats
+	ipMatcherFieldStats []*fieldStats
 }
 
 // A matcherInput is the connection property that a matcher tree tests.
@@ -130,9 +130,9 @@ func (m *matcherCompiler) compileAuthorities(onMatch *matcherv3.Matcher_OnMatch)
 	if err != nil {
 		return fmt.Errorf("authority: %w", err)
 	}
-	m.listenerBeingBuilt.Authorities = make(map[string]*compiled.PortMatch, len(values))
+	m.result.Authorities = make(map[string]*compiled.PortMatch, len(values))
 	for authority, next := range values {
-		m.listenerBeingBuilt.Authorities[authority] = m.compilePorts(next)
+		m.result.Authorities[authority] = m.compilePorts(next)
 	}
 	if t.GetOnNoMatch() == nil {
 		return nil
@@ -146,11 +146,11 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 		return err
 	}
 	if t == nil || in != matcherInputAddress {
-		m.listenerBeingBuilt.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.listenerBeingBuilt.DefaultMatch)
+		m.result.DefaultMatch = mergePorts(m.compilePorts(onMatch), m.result.DefaultMatch)
 		return nil
 	}
 	if no := t.GetOnNoMatch(); no != nil {
-		m.listenerBeingBuilt.DefaultMatch = mergePorts(m.compilePorts(no), m.listenerBeingBuilt.DefaultMatch)
+		m.result.DefaultMatch = mergePorts(m.compilePorts(no), m.result.DefaultMatch)
 	}
 	custom := t.GetMatcherTree().GetCustomMatch()
 	if custom == nil {
@@ -160,7 +160,7 @@ func (m *matcherCompiler) compileAddresses(onMatch *matcherv3.Matcher_OnMatch) e
 	if err != nil {
 		return fmt.Errorf("address: custom_match: %w", err)
 	}
-	m.listenerBeingBuilt.Addresses = buildAddressTable(all, m.listenerBeingBuilt.DefaultMatch)
+	m.result.Addresses = buildAddressTable(all, m.result.DefaultMatch)
 	return nil
 }
 
@@ -183,14 +183,14 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 func (m *matcherCompiler) compilePorts(onMatch *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedMatcherTree(onMatch)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.newMatchThatFailsClosed(err)}
+		return &compiled.PortMatch{AnyPort: m.failClosed(err)}
 	}
 	if t == nil || in != matcherInputPort {
 		return &compiled.PortMatch{AnyPort: m.compileProtocols(onMatch)}
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return &compiled.PortMatch{AnyPort: m.newMatchThatFailsClosed(fmt.Errorf("port: %w", err))}
+		return &compiled.PortMatch{AnyPort: m.failClosed(fmt.Errorf("port: %w", err))}
 	}
 	out := &compiled.PortMatch{Ports: make(map[uint16]*compiled.ProtocolMatch, len(values))}
 	for text, next := range values {
@@ -221,22 +221,22 @@ func (m *matcherCompiler) compileProtocols(onMatch *matcherv3.Matcher_OnMatch) *
 	t, in, err := m.nestedMatcherTree(onMatch)
 	switch {
 	case err != nil:
-		return m.newMatchThatFailsClosed(err)
+		return m.failClosed(err)
 	case t == nil:
 		return &compiled.ProtocolMatch{Chain: m.resolveAction(onMatch)}
 	case in != matcherInputProtocol:
-		return m.newMatchThatFailsClosed(
+		return m.failClosed(
 			errors.New("matchers must be nested in this order: authority, address, port, protocol"))
 	}
 	values, err := exactMatchMap(t)
 	if err != nil {
-		return m.newMatchThatFailsClosed(fmt.Errorf("protocol: %w", err))
+		return m.failClosed(fmt.Errorf("protocol: %w", err))
 	}
 	out := &compiled.ProtocolMatch{}
 	for key, next := range values {
 		to := m.compileProtocols(next)
 		if to.Chain == nil {
-			return m.newMatchThatFailsClosed(fmt.Errorf("protocol %s: the match must select a filter chain", key))
+			return m.failClosed(fmt.Errorf("protocol %s: the match must select a filter chain", key))
 		}
 		switch key {
 		case protocolKeyHTTP10:
@@ -283,11 +283,11 @@ func newFailClosedChain(name string, err error) *compiled.Chain {
 // fails closed.
 func (m *matcherCompiler) failClosedChain(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
-	m.chainSelectionErrors = append(m.chainSelectionErrors, err.Error())
+	m.errs = append(m.errs, err.Error())
 	return newFailClosedChain(name, err)
 }
 
-func (m *matcherCompiler) newMatchThatFailsClosed(err error) *compiled.ProtocolMatch {
+func (m *matcherCompiler) failClosed(err error) *compiled.ProtocolMatch {
 	return &compiled.ProtocolMatch{Chain: m.failClosedChain("", err)}
 }
 

@@ -70,7 +70,7 @@ func FuzzCompile(f *testing.F) {
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if m := NewProtoForTypeURL(typeURL); proto.Unmarshal(r.Serialized, m) == nil {
+				if m := NewMessage(typeURL); proto.Unmarshal(r.Serialized, m) == nil {
 					validateUncached(name, m) // must not panic
 				}
 			}
@@ -87,12 +87,12 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			continue
 		}
 		ls := c.listeners[name]
-		if len(ls.chains) < len(raws) && ls.unresolvedTunnelListener == nil {
+		if len(ls.chains) < len(raws) && ls.tunnel == nil {
 			t.Errorf("listener %s has %d chains, want %d", name, len(ls.chains), len(raws))
 		}
 		for i, raw := range raws {
 			fc, err := decodeChain(raw)
-			if err != nil || ls.unresolvedTunnelListener != nil {
+			if err != nil || ls.tunnel != nil {
 				continue
 			}
 			out := ls.chains[i].runtimeChain

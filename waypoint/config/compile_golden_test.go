@@ -79,13 +79,13 @@ func runFixture(t *testing.T, file string) {
 	}
 }
 
-func dumpReport(r *UnsupportedConfigReport) string {
+func dumpReport(r *Report) string {
 	var b strings.Builder
 	for _, x := range r.FailClosedResources {
 		fmt.Fprintf(&b, "refused %s: %s\n", x.KindAndName, strings.ReplaceAll(x.Reason, "\n", "; "))
 	}
-	for _, x := range r.UnappliedResources {
-		if x.ServesLastGoodVersion {
+	for _, x := range r.Unapplied {
+		if x.ServesLastGood {
 			fmt.Fprintf(&b, "held back %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 		}
 	}
@@ -96,7 +96,7 @@ func dumpReport(r *UnsupportedConfigReport) string {
 		}
 	}
 	for _, n := range r.Notes {
-		fmt.Fprintf(&b, "note %s: %s\n", n.ResourceKindAndName, n.Text)
+		fmt.Fprintf(&b, "note %s: %s\n", n.Resource, n.Text)
 	}
 	return b.String()
 }

@@ -22,20 +22,20 @@ import (
 // [tunnelingListener] instead of chains.
 type compiledListener struct {
 	serializedProtoChunks [][]byte
-	chains                []*compiledFilterChain
-	chainsWithProblems    []*compiledFilterChain
+	chains                []*compiledChain
+	chainsWithProblems    []*compiledChain
 
 	// socketListener is set for a listener with an address, and internal for a
 	// listener that selects chains for tunnels. Both are set if the Listener
 	// could not be decoded.
-	socketListener         *compiled.Listener
-	internalListener       *compiled.InternalListener
-	ipRangesOfChainMatcher []*compiledIPRange // the matcher's IP ranges, for reuse
-	fieldSupportStats      []*xdsFieldSupportStats
-	configWarnings         []string
+	socketListener   *compiled.Listener
+	internalListener *compiled.InternalListener
+	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
+	stats            []*fieldStats
+	configWarnings   []string
 
-	unresolvedTunnelListener *tunnelingListener // destination cluster not resolved
-	tunnelingListener        *tunnelingListener // destination cluster resolved
+	tunnel            *tunnelingListener // destination cluster not resolved
+	tunnelingListener *tunnelingListener // destination cluster resolved
 
 	wasPreviouslyValid bool // an earlier version did not fail closed
 }
@@ -46,8 +46,8 @@ type compiledListener struct {
 // cluster are not included either.
 func (l *compiledListener) configErr() error {
 	switch {
-	case l.unresolvedTunnelListener != nil:
-		return l.unresolvedTunnelListener.err
+	case l.tunnel != nil:
+		return l.tunnel.err
 	case l.internalListener != nil:
 		return l.internalListener.ConfigErr
 	}
@@ -56,7 +56,7 @@ func (l *compiledListener) configErr() error {
 
 // compileListener compiles the Listener r and its chains. It reuses the
 // unchanged parts of old, the previous version, which may be nil.
-func (g *configCompilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
+func (g *compilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
 		serializedProtoChunks: r.serializedChunks(),
 		wasPreviouslyValid:    old != nil && (old.wasPreviouslyValid || old.configErr() == nil),
@@ -75,7 +75,7 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 	if old == nil {
 		c.previousListener = &compiledListener{}
 	}
-	if len(chains) == 1 && c.compileIfTunnelingListener(&chains[0]) {
+	if len(chains) == 1 && c.compileAsTunnel(&chains[0]) {
 		return out
 	}
 	c.compileChains(chains)
@@ -94,51 +94,51 @@ func (g *configCompilation) compileListener(name string, r Resource, old *compil
 
 // A listenerCompiler holds the state for compiling one listener.
 type listenerCompiler struct {
-	decoder                  *protoAnyDecoder
-	comp                     *configCompilation
+	decoder                  *anyDecoder
+	comp                     *compilation
 	listener                 *listenerv3.Listener // without filter_chains
 	result, previousListener *compiledListener
 }
 
-// compileIfTunnelingListener compiles a listener with a single filter chain as
-// a [tunnelingListener], an internal listener that sends every connection into
-// a CONNECT tunnel. It returns false if the listener is of another kind.
-func (c *listenerCompiler) compileIfTunnelingListener(chain *serializedFilterChain) bool {
+// compileAsTunnel compiles a listener with a single filter chain as a
+// [tunnelingListener], an internal listener that sends every connection into a
+// CONNECT tunnel. It returns false if the listener is of another kind.
+func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	fc, err := decodeChain(chain.messageBytes())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.decoder) {
 		return false
 	}
 	p := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
-	c.result.fieldSupportStats = []*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
+	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
 	if err := errors.Join(chain.validationErr,
-		checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...)); err != nil &&
+		checkUnsafeFields(c.result.stats...)); err != nil &&
 		p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
-	c.result.unresolvedTunnelListener = p
+	c.result.tunnel = p
 	return true
 }
 
 // compileChains compiles the listener's filter_chains, reusing those that have
 // not changed.
-func (c *listenerCompiler) compileChains(fields []serializedFilterChain) {
-	before := previouslyCompiledItems[compiledFilterChain]{
-		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledFilterChain) string { return ch.name },
+func (c *listenerCompiler) compileChains(fields []rawChain) {
+	before := previousItems[compiledChain]{
+		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
 	}
-	c.result.chains = make([]*compiledFilterChain, 0, len(fields)+1)
+	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
 		raw := fields[i].messageBytes()
 		last := before.findByKey(chainName(raw))
 		ch := last
 		// The second of two identical chains is compiled again.
 		if last == nil || !equalBytes(last.serializedChain, raw) || last.listener == c.result ||
-			!c.comp.dependenciesUnchanged(&last.dependencies) {
+			!c.comp.depsUnchanged(&last.dependencies) {
 			ch = c.comp.compileSerializedChain(&fields[i])
 			// An unnamed chain is recognized only if it is the only one.
 			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			c.comp.applyRouteFallbackAndWarming(ch, last)
+			c.comp.applyFallbacks(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
 		ch.serializedChain = raw
@@ -161,21 +161,21 @@ func (c *listenerCompiler) compileDefaultChain() {
 		// A later invalid version then has no routes to fall back to.
 		ch.serializedChain = nil
 	}
-	c.comp.applyRouteFallbackAndWarming(ch, c.previousListener.defaultChain())
+	c.comp.applyFallbacks(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
 
-func (c *listenerCompiler) addChain(ch *compiledFilterChain) {
+func (c *listenerCompiler) addChain(ch *compiledChain) {
 	ch.listener = c.result
 	c.result.chains = append(c.result.chains, ch)
-	if ch.hasErrorsOrWarnings {
+	if ch.hasIssues {
 		c.result.chainsWithProblems = append(c.result.chainsWithProblems, ch)
 	}
 }
 
 // defaultChain returns the listener's default_filter_chain, which is stored
 // last, or nil if there is none.
-func (l *compiledListener) defaultChain() *compiledFilterChain {
+func (l *compiledListener) defaultChain() *compiledChain {
 	if n := len(l.chains); n > 0 && l.chains[n-1].isDefault {
 		return l.chains[n-1]
 	}
@@ -183,7 +183,7 @@ func (l *compiledListener) defaultChain() *compiledFilterChain {
 }
 
 // filterChains returns the listener's chains without the default chain.
-func (l *compiledListener) filterChains() []*compiledFilterChain {
+func (l *compiledListener) filterChains() []*compiledChain {
 	if l.defaultChain() != nil {
 		return l.chains[:len(l.chains)-1]
 	}
@@ -226,9 +226,9 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.fieldSupportStats = out,
-		[]*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, l)}
-	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
+	c.result.socketListener, c.result.stats = out,
+		[]*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}
+	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -265,10 +265,10 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		comp: c.comp, listener: c.result, decoder: c.decoder, listenerBeingBuilt: out,
-		chainsByName: make(map[string]*compiledFilterChain, len(chains)),
-		ipRangesFromPreviousPush: previouslyCompiledItems[compiledIPRange]{
-			elements: c.previousListener.ipRangesOfChainMatcher,
+		comp: c.comp, listener: c.result, decoder: c.decoder, result: out,
+		chainsByName: make(map[string]*compiledChain, len(chains)),
+		prevRanges: previousItems[compiledIPRange]{
+			elements: c.previousListener.ipRanges,
 			keyOf:    func(r *compiledIPRange) string { return r.serializedRange },
 		},
 	}
@@ -290,9 +290,9 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	switch {
 	case l.GetFilterChainMatcher() != nil:
-		m.hasUniqueChainNames = len(m.chainsByName) == len(chains)
+		m.uniqueNames = len(m.chainsByName) == len(chains)
 		errs = append(errs, m.compileFilterChainMatcher(l.GetFilterChainMatcher()))
-		slices.Sort(m.chainSelectionErrors) // collected in map order
+		slices.Sort(m.errs) // collected in map order
 	case matched > 0:
 		errs = append(errs, errors.New(
 			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
@@ -307,13 +307,13 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	if out.Addresses == nil {
 		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.result.internalListener, c.result.ipRangesOfChainMatcher = out, m.ipRanges
-	c.result.fieldSupportStats = slices.Concat(m.ipMatcherFieldStats,
-		[]*xdsFieldSupportStats{c.comp.fieldCounter.countFields(c.decoder, l)})
-	c.result.configWarnings = append(c.result.configWarnings, m.chainSelectionErrors...)
-	out.ConfigErr = errors.Join(append(errs, checkForFieldsUnsafeToIgnore(c.result.fieldSupportStats...))...)
+	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
+	c.result.stats = slices.Concat(m.ipMatcherFieldStats,
+		[]*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)})
+	c.result.configWarnings = append(c.result.configWarnings, m.errs...)
+	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
 }
 
-func catchAllMatch(ch *compiledFilterChain) *compiled.PortMatch {
+func catchAllMatch(ch *compiledChain) *compiled.PortMatch {
 	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.runtimeChain}}
 }

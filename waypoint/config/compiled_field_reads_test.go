@@ -31,7 +31,7 @@ func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 		return false
 	}
 	unread := map[string][]string{}
-	for path, r := range xdsfields.LoadFieldSupportTable().Rules {
+	for path, r := range xdsfields.Load().Rules {
 		needs, _, _ := strings.Cut(r.Reason, ": ")
 		for i, id := range strings.Split(needs, " + ") {
 			if r.SupportLevel == xdsfields.Supported && strings.Count(id, ".") == 2 && !read(id, i > 0) {

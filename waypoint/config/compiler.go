@@ -61,37 +61,37 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 // so that the cost of each compilation is proportional to the change. A
 // Compiler is not safe for concurrent use, but the Configs that it returns are.
 type Compiler struct {
-	compiledResourceCache
-	opt                   Options
-	fieldCounter          *xdsFieldCounter
-	internalListenerLoops routingLoopDetector
-	latestConfig          *compiled.Config
+	compileCache
+	opt          Options
+	fieldCounter *xdsFieldCounter
+	loops        routingLoopDetector
+	latestConfig *compiled.Config
 	// fullReport and problemsOnlyReport describe the latest Config. They are
 	// computed on first use.
-	fullReport, problemsOnlyReport *UnsupportedConfigReport
+	fullReport, problemsOnlyReport *Report
 	// changedClusterNames names the clusters that the last compilation may have
 	// changed.
 	changedClusterNames []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
-	disableFallbackToOldConfig bool // for tests: never use a last good version
+	noFallback bool // for tests: never use a last good version
 }
 
 // New returns a Compiler with an empty cache.
 func New(o Options) *Compiler {
 	return &Compiler{
-		compiledResourceCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
+		compileCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
 		latestConfig: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
 	}
 }
 
-// ChangedResourceNames maps a type URL to the names of the resources that were
-// added, changed or removed.
-type ChangedResourceNames map[string][]string
+// Changes maps a type URL to the names of the resources that were added,
+// changed or removed.
+type Changes map[string][]string
 
 // Len returns the total number of names of all types.
-func (c ChangedResourceNames) Len() int {
+func (c Changes) Len() int {
 	n := 0
 	for _, names := range c {
 		n += len(names)
@@ -103,8 +103,8 @@ func (c ChangedResourceNames) Len() int {
 // a report of unsupported settings. It never fails; a listener, filter chain or
 // cluster that cannot be compiled fails closed instead. Compile examines every
 // resource to detect changes. [Compiler.CompileIncrementally] avoids that cost.
-func (c *Compiler) Compile(res Resources) (*compiled.Config, *UnsupportedConfigReport) {
-	all := ChangedResourceNames{ // all current and previous resources
+func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
+	all := Changes{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
 		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
 	}
@@ -114,7 +114,7 @@ func (c *Compiler) Compile(res Resources) (*compiled.Config, *UnsupportedConfigR
 // CompileIncrementally is like [Compiler.Compile], but examines only the
 // resources in changed. All other resources must be the same as in the previous
 // compilation.
-func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNames) *compiled.Config {
+func (c *Compiler) CompileIncrementally(res Resources, changed Changes) *compiled.Config {
 	g := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
@@ -137,8 +137,7 @@ func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNa
 			p.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.previousInternalListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListenersByName,
-		p, nil, nil
+	c.prevListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListeners, p, nil, nil
 	return p
 }
 
@@ -147,26 +146,26 @@ func (c *Compiler) CompileIncrementally(res Resources, changed ChangedResourceNa
 // same as in the previous Config.
 func (c *Compiler) RecompiledClusterNames() []string { return c.changedClusterNames }
 
-// A configCompilation holds the state of one compilation: the resources, which
-// refer to one another by name, and the references resolved so far.
-type configCompilation struct {
+// A compilation holds the state of one compilation: the resources, which refer
+// to one another by name, and the references resolved so far.
+type compilation struct {
 	*Compiler
-	resources               *Resources
-	commonSettingsCache     *compiledSettingsCache
-	internalListenersByName map[string]resolvedInternalListener // by internal listener name
+	resources           *Resources
+	commonSettingsCache *compiledSettingsCache
+	internalListeners   map[string]resolvedInternalListener // by internal listener name
 }
 
-func (c *Compiler) newResourceGraph(res *Resources) *configCompilation {
-	return &configCompilation{
+func (c *Compiler) newResourceGraph(res *Resources) *compilation {
+	return &compilation{
 		Compiler: c, resources: res, commonSettingsCache: newCompiledSettingsCache(),
-		internalListenersByName: map[string]resolvedInternalListener{},
+		internalListeners: map[string]resolvedInternalListener{},
 	}
 }
 
 // compileListeners brings the compiled listeners up to date. It drops the
 // removed listeners. It recompiles a listener if its resource has changed, or
 // if a resource that one of its filter chains depends on has changed.
-func (g *configCompilation) compileListeners() {
+func (g *compilation) compileListeners() {
 	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
 		_, exists := g.resources.Listeners[name]
 		return !exists
@@ -174,8 +173,8 @@ func (g *configCompilation) compileListeners() {
 	for name, r := range g.resources.Listeners {
 		old := g.listeners[name]
 		if old != nil && equalByteSliceLists(old.serializedProtoChunks, r.serializedChunks()) &&
-			!slices.ContainsFunc(old.chains, func(ch *compiledFilterChain) bool {
-				return !g.dependenciesUnchanged(&ch.dependencies)
+			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
+				return !g.depsUnchanged(&ch.dependencies)
 			}) {
 			continue
 		}
@@ -185,7 +184,7 @@ func (g *configCompilation) compileListeners() {
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
 // that the resources in changed can affect.
-func (g *configCompilation) compileClusters(changed ChangedResourceNames) map[string]*compiled.Cluster {
+func (g *compilation) compileClusters(changed Changes) map[string]*compiled.Cluster {
 	g.changedClusterNames = slices.Collect(maps.Keys(g.clustersToRecompile(changed)))
 	if len(g.changedClusterNames) == 0 {
 		return g.latestConfig.Clusters

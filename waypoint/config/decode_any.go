@@ -39,31 +39,31 @@ type decodedAny struct {
 	Message proto.Message
 }
 
-// A protoAnyDecoder decodes protobuf Any messages and caches the results. One
+// A anyDecoder decodes protobuf Any messages and caches the results. One
 // decoder is used for the compilation of one filter chain, listener or cluster.
 // The cache ensures that the later search for unsupported fields examines the
 // same messages that the compiler used.
-type protoAnyDecoder struct {
+type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// anysExcludedFromFieldCounts holds the Anys that the field counter must
-	// skip, because their content is counted separately.
-	anysExcludedFromFieldCounts map[*anypb.Any]bool
+	// uncounted holds the Anys that the field counter must skip, because their
+	// content is counted separately.
+	uncounted map[*anypb.Any]bool
 }
 
-func newAnyDecoder() *protoAnyDecoder {
-	return &protoAnyDecoder{cache: map[*anypb.Any]decodedAny{}, anysExcludedFromFieldCounts: map[*anypb.Any]bool{}}
+func newAnyDecoder() *anyDecoder {
+	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, uncounted: map[*anypb.Any]bool{}}
 }
 
-// skipUnsupportedFieldCheck marks the Any message a so that the search for
-// unsupported xDS fields skips its contents.
-func (d *protoAnyDecoder) skipUnsupportedFieldCheck(a *anypb.Any) {
-	d.anysExcludedFromFieldCounts[a] = true
+// skipFieldCheck marks the Any message a so that the search for unsupported xDS
+// fields skips its contents.
+func (d *anyDecoder) skipFieldCheck(a *anypb.Any) {
+	d.uncounted[a] = true
 }
 
 // unpack decodes the given Any, unwrapping a TypedStruct, and caches the
 // result. A type that is not linked in is not an error; the result's Message is
 // nil.
-func (d *protoAnyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
+func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 	if a == nil {
 		return decodedAny{}, nil
 	}
@@ -111,7 +111,7 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStructTypes[e.TypeName] || xdsfields.LoadFieldSupportTable().KnownProtoMessageTypes["struct:"+e.TypeName] {
+	if err != nil || typedStructTypes[e.TypeName] || xdsfields.Load().MessageTypes["struct:"+e.TypeName] {
 		e.Message = value
 		return e, nil //nolint:nilerr // keep the Struct
 	}
@@ -132,7 +132,7 @@ func messageNameFromURL(url string) string { return url[strings.LastIndexByte(ur
 
 // decodeAs decodes the Any message a as a T. It returns an error if a holds
 // another type. want should be an empty T, and is returned if a is nil.
-func decodeAs[T proto.Message](d *protoAnyDecoder, a *anypb.Any, want T) (T, error) {
+func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil
 	}

@@ -39,7 +39,7 @@
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
 //   - xds_field_usage.go counts the fields that are set, and support_report.go
-//     builds the [UnsupportedConfigReport].
+//     builds the [Report].
 //
 // # Guarantees
 //
@@ -60,6 +60,6 @@
 //   - For any input, Compile does not panic and never produces a chain that
 //     serves traffic without one of its filters.
 //
-// A [ResourceValidator] finds configuration that Envoy would reject. It rejects
-// as little as possible: one resource, or one filter chain of a listener.
+// A [Validator] finds configuration that Envoy would reject. It rejects as
+// little as possible: one resource, or one filter chain of a listener.
 package config

@@ -9,9 +9,9 @@ import (
 
 // addDryRunProbe inserts the filter that measures dry-run policies, if the chain
 // has any. It builds a new list, because other chains share the original one.
-func (c *filterChainCompiler) addDryRunProbe() {
+func (c *chainCompiler) addDryRunProbe() {
 	chain := c.chainBeingBuilt.runtimeChain
-	prober := c.dependencyRecorder.opt.DryRunProber
+	prober := c.depRecorder.opt.DryRunProber
 	switch {
 	case prober == nil:
 	case chain.HTTP != nil:

@@ -15,9 +15,8 @@ import (
 
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
 // a ServiceEntry with resolution DYNAMIC_DNS.
-// [compiledClusterSettings.configureDynamicDNSDialing] adds the transport
-// socket later.
-func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
+// [clusterSettings.configureDynamicDNSDialing] adds the transport socket later.
+func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
 		return fmt.Errorf("cluster_type %q: %w", ct.GetName(), err)
@@ -46,9 +45,9 @@ func (b *compiledClusterSettings) compileDynamicDNS(d *protoAnyDecoder, ct *clus
 // dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
 // port. As in Envoy, that port is 443 if the connection uses TLS, and 80
 // otherwise.
-func (b *compiledClusterSettings) configureDynamicDNSDialing() {
+func (b *clusterSettings) configureDynamicDNSDialing() {
 	d := b.clusterTemplate.DynamicDNS
-	d.Hops, d.DefaultPort = b.defaultTransportSocket.tlsAndProxyProtocolLayers, 80
+	d.Hops, d.DefaultPort = b.defaultSocket.layers, 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443
@@ -60,11 +59,11 @@ func (b *compiledClusterSettings) configureDynamicDNSDialing() {
 // uses the server name in the client's TLS ClientHello as the endpoint. In
 // gowaypoint the cluster resolves the name, so the filter only sets the port
 // and causes the ClientHello to be read.
-func (c *filterChainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
+func (c *chainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
 	if m.GetPortValue() > 65535 {
 		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
 	}
 	c.chainBeingBuilt.runtimeChain.ReadsServerName = true
-	c.sniDynamicForwardProxyPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
+	c.sniProxyPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
 	return nil
 }

@@ -22,14 +22,14 @@ import (
 const (
 	compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
 
-	// matcherWrappedTypePrefix precedes the type of a filter in
-	// configTypeByFilterName if the filter is inside an ExtensionWithMatcher.
+	// matcherWrappedTypePrefix precedes the type of a filter in filterTypes if
+	// the filter is inside an ExtensionWithMatcher.
 	matcherWrappedTypePrefix = "\x00wrapped "
 )
 
 // compileWithMatcher compiles the ExtensionWithMatcher m into an HTTP filter
 // with the given name.
-func (c *filterChainCompiler) compileWithMatcher(
+func (c *chainCompiler) compileWithMatcher(
 	name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager,
 ) (filter.HTTPFilter, error) {
 	packed := m.GetExtensionConfig().GetTypedConfig()
@@ -37,9 +37,9 @@ func (c *filterChainCompiler) compileWithMatcher(
 	if err != nil {
 		return nil, fmt.Errorf("extension_config: %w", err)
 	}
-	f := &withmatcher.ExtensionWithMatcher{ConfiguredFilterName: filter.ConfiguredFilterName(name)}
+	f := &withmatcher.ExtensionWithMatcher{Named: filter.Named(name)}
 	if e.TypeName != compositeFilterTypeName {
-		if f.DefaultAction.Filters, err = c.compileAndAppendNestedFilter(nil, name, packed, h); err != nil {
+		if f.DefaultAction.Filters, err = c.appendNested(nil, name, packed, h); err != nil {
 			return nil, fmt.Errorf("extension_config: %w", err)
 		}
 	}
@@ -62,7 +62,7 @@ func (c *filterChainCompiler) compileWithMatcher(
 // configuration e. For a filter wrapped in ExtensionWithMatcher, it returns the
 // inner type's name with a prefix. The compiler later uses the name to decide
 // how to compile the filter's per-route configuration.
-func (c *filterChainCompiler) filterTypeString(e decodedAny) string {
+func (c *chainCompiler) filterTypeString(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
 		return e.TypeName
@@ -74,10 +74,8 @@ func (c *filterChainCompiler) filterTypeString(e decodedAny) string {
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
-func (c *filterChainCompiler) compileRouteMatcher(
-	name string, m *matchingv3.ExtensionWithMatcherPerRoute,
-) (any, error) {
-	innerType, ok := strings.CutPrefix(c.configTypeByFilterName[name], matcherWrappedTypePrefix)
+func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+	innerType, ok := strings.CutPrefix(c.filterTypes[name], matcherWrappedTypePrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
@@ -90,17 +88,17 @@ func (c *filterChainCompiler) compileRouteMatcher(
 // compileFilterMatcher compiles the matcher tree of an ExtensionWithMatcher,
 // which selects the filters to run for each request. innerType is the
 // configuration type of the filter that the ExtensionWithMatcher wraps.
-func (c *filterChainCompiler) compileFilterMatcher(
+func (c *chainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
 ) (*withmatcher.FilterSelector, error) {
-	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.FiltersToRunOnMatch, error) {
+	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
 		e, err := c.unpack(config)
 		if err != nil {
 			return nil, err
 		}
 		switch action := e.Message.(type) {
 		case *actionv3.SkipFilter:
-			return &withmatcher.FiltersToRunOnMatch{}, nil
+			return &withmatcher.Action{}, nil
 		case *compositev3.ExecuteFilterAction:
 			if innerType != compositeFilterTypeName {
 				return nil, errors.New("ExecuteFilterAction requires the composite filter")
@@ -117,23 +115,23 @@ func (c *filterChainCompiler) compileFilterMatcher(
 
 // compileExecuteAction compiles the filters that a composite filter delegates
 // to.
-func (c *filterChainCompiler) compileExecuteAction(
+func (c *chainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
-) (*withmatcher.FiltersToRunOnMatch, error) {
+) (*withmatcher.Action, error) {
 	// The field counter skips matchers.
-	c.protosFromOtherResources = append(c.protosFromOtherResources, m)
+	c.externalProtos = append(c.externalProtos, m)
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
 	}
-	action := new(withmatcher.FiltersToRunOnMatch)
+	action := new(withmatcher.Action)
 	if p := m.GetSamplePercent(); p != nil {
 		numerator, denominator := xdsvalue.Fraction(p.GetDefaultValue())
-		action.SkipFiltersProbability = 1 - float64(numerator)/float64(denominator)
+		action.SkipProbability = 1 - float64(numerator)/float64(denominator)
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.compileAndAppendNestedFilter(action.Filters, name, config.GetTypedConfig(),
+		if action.Filters, err = c.appendNested(action.Filters, name, config.GetTypedConfig(),
 			h); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
@@ -141,9 +139,9 @@ func (c *filterChainCompiler) compileExecuteAction(
 	return action, nil
 }
 
-// compileAndAppendNestedFilter compiles a filter inside an ExtensionWithMatcher
-// and appends it to list, unless it has no effect.
-func (c *filterChainCompiler) compileAndAppendNestedFilter(
+// appendNested compiles a filter inside an ExtensionWithMatcher and appends it
+// to list, unless it has no effect.
+func (c *chainCompiler) appendNested(
 	list []filter.HTTPFilter, name string, packed *anypb.Any, h *compiled.HTTPManager,
 ) ([]filter.HTTPFilter, error) {
 	e, f, err := c.compileHTTPFilter(name, packed, h)
@@ -154,6 +152,6 @@ func (c *filterChainCompiler) compileAndAppendNestedFilter(
 	if err != nil || f == nil {
 		return list, err
 	}
-	c.addFilterReportNotes(fmt.Sprintf("http_filters %q", name), f)
+	c.addNotes(fmt.Sprintf("http_filters %q", name), f)
 	return append(list, f), nil
 }

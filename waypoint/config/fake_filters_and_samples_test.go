@@ -28,8 +28,8 @@ type fakeHTTPFilter struct {
 	config proto.Message
 }
 
-func (d *fakeHTTPFilter) Name() string                                      { return d.name }
-func (d *fakeHTTPFilter) Request(*filter.Exchange) filter.FilterChainAction { return filter.Continue }
+func (d *fakeHTTPFilter) Name() string                           { return d.name }
+func (d *fakeHTTPFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
 
 type fakeNetworkFilter struct {
 	name   string

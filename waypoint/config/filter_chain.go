@@ -20,28 +20,28 @@ import (
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 )
 
-// A compiledFilterChain is a compiled filter chain, together with the state
-// needed to reuse it and to report on it.
-type compiledFilterChain struct {
+// A compiledChain is a compiled filter chain, together with the state needed to
+// reuse it and to report on it.
+type compiledChain struct {
 	// The first fields are read for each of up to 10,000 chains on every push,
 	// so they are kept adjacent.
 
-	listener            *compiledListener // the newest listener that contains the chain
-	serializedChain     []byte
-	dependencies        resourceDependencies // the ECDS and RDS resources it uses
-	runtimeChain        *compiled.Chain
-	hasErrorsOrWarnings bool // see [configCompileStatus.hasErrorsOrWarnings]
+	listener        *compiledListener // the newest listener that contains the chain
+	serializedChain []byte
+	dependencies    resourceDependencies // the ECDS and RDS resources it uses
+	runtimeChain    *compiled.Chain
+	hasIssues       bool // see [compileStatus.hasIssues]
 
 	name                string
 	tls                 *compiled.ServerTLS
 	isDefault           bool
 	hasFilterChainMatch bool
-	failedValidation    bool // rejected by a ResourceValidator
+	failedValidation    bool // rejected by a Validator
 	secrets             []SecretRef
 	// clusterNames lists the destination clusters that the chain's
 	// configuration names.
 	clusterNames       []string
-	xdsFieldStats      []*xdsFieldSupportStats
+	xdsFieldStats      []*fieldStats
 	reportNotes        []string
 	routeErr           error                      // non-nil if some routes fail closed
 	lastGoodRoutes     *lastGoodRoutes            // set if its newest routes are invalid
@@ -50,48 +50,46 @@ type compiledFilterChain struct {
 	warmingState       *warmingFilterChain        // non-nil while it waits for pendingResources
 }
 
-// A filterChainCompiler holds the state for compiling one filter chain.
-type filterChainCompiler struct {
-	*protoAnyDecoder
-	dependencyRecorder *dependencyRecorder
-	chainBeingBuilt    *compiledFilterChain
-	errs               []error
-	// protosFromOtherResources holds messages from other resources whose fields
-	// are counted as part of this chain.
-	protosFromOtherResources []proto.Message
-	// sniDynamicForwardProxyPort is the port of the sni_dynamic_forward_proxy
-	// filter, or 0 if the chain has none.
-	sniDynamicForwardProxyPort uint16
-	// configTypeByFilterName maps the name of each HTTP filter to its
-	// configuration type, for compiling per-route configuration.
-	configTypeByFilterName map[string]string
+// A chainCompiler holds the state for compiling one filter chain.
+type chainCompiler struct {
+	*anyDecoder
+	depRecorder     *depRecorder
+	chainBeingBuilt *compiledChain
+	errs            []error
+	// externalProtos holds messages from other resources whose fields are
+	// counted as part of this chain.
+	externalProtos []proto.Message
+	// sniProxyPort is the port of the sni_dynamic_forward_proxy filter, or 0 if
+	// the chain has none.
+	sniProxyPort uint16
+	// filterTypes maps the name of each HTTP filter to its configuration type,
+	// for compiling per-route configuration.
+	filterTypes map[string]string
 	// disabledFilters names the filters that run only where a route enables
-	// them. filtersToggledByRoutes names the filters that some route enables or
-	// disables.
-	disabledFilters        []string
-	filtersToggledByRoutes map[string]bool
-	// accessControlInfoPerFilter has one element for each compiled HTTP filter.
-	accessControlInfoPerFilter []filterAccessControlInfo
-	// filtersWithPerRouteConfig holds the names of the filters that a route
-	// configures.
-	filtersWithPerRouteConfig map[string]bool
+	// them. routeToggled names the filters that some route enables or disables.
+	disabledFilters []string
+	routeToggled    map[string]bool
+	// accessInfo has one element for each compiled HTTP filter.
+	accessInfo []filterAccessControlInfo
+	// perRouteFilters holds the names of the filters that a route configures.
+	perRouteFilters map[string]bool
 }
 
-func (c *filterChainCompiler) addError(format string, args ...any) {
+func (c *chainCompiler) addError(format string, args ...any) {
 	c.errs = append(c.errs, fmt.Errorf(format, args...))
 }
 
-func (c *filterChainCompiler) addReportNote(format string, args ...any) {
+func (c *chainCompiler) addReportNote(format string, args ...any) {
 	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, fmt.Sprintf(format, args...))
 }
 
 // compileSerializedChain decodes and compiles the serialized filter chain f.
-// The chain fails closed if it is malformed or a ResourceValidator rejected it.
-func (g *configCompilation) compileSerializedChain(f *serializedFilterChain) *compiledFilterChain {
+// The chain fails closed if it is malformed or a Validator rejected it.
+func (g *compilation) compileSerializedChain(f *rawChain) *compiledChain {
 	fc, err := decodeChain(f.messageBytes())
 	if err != nil {
 		name := string(chainName(f.messageBytes()))
-		return &compiledFilterChain{
+		return &compiledChain{
 			name: name, serializedChain: f.messageBytes(), runtimeChain: newFailClosedChain(name, err),
 		}
 	}
@@ -106,10 +104,10 @@ func (g *configCompilation) compileSerializedChain(f *serializedFilterChain) *co
 
 // compileChain compiles the filter chain fc. Any error is recorded in the
 // result's ConfigErr, which makes the chain fail closed.
-func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFilterChain {
-	c := &filterChainCompiler{
-		protoAnyDecoder: newAnyDecoder(), dependencyRecorder: &dependencyRecorder{configCompilation: g},
-		chainBeingBuilt: &compiledFilterChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
+func (g *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
+	c := &chainCompiler{
+		anyDecoder: newAnyDecoder(), depRecorder: &depRecorder{compilation: g},
+		chainBeingBuilt: &compiledChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
 	}
 	c.chainBeingBuilt.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
 	var err error
@@ -122,11 +120,11 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 	}
 	c.compileNetworkFilters(fc.GetFilters())
 	c.addDryRunProbe()
-	c.chainBeingBuilt.dependencies = c.dependencyRecorder.dependenciesSoFar
+	c.chainBeingBuilt.dependencies = c.depRecorder.dependenciesSoFar
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
-		g.fieldCounter.countFields(c.protoAnyDecoder, append(c.protosFromOtherResources, fc)...))
+		g.fieldCounter.countFields(c.anyDecoder, append(c.externalProtos, fc)...))
 	if err := errors.Join(append(c.errs,
-		checkForFieldsUnsafeToIgnore(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
+		checkUnsafeFields(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
 		c.chainBeingBuilt.failClosed(err)
 	}
 	return c.chainBeingBuilt
@@ -137,17 +135,16 @@ func (g *configCompilation) compileChain(fc *listenerv3.FilterChain) *compiledFi
 // ConfigErr cannot serve traffic with an incomplete chain. The HTTP manager
 // remains, so that the proxy can respond with 500 instead of closing the
 // connection.
-func (c *compiledFilterChain) failClosed(err error) {
+func (c *compiledChain) failClosed(err error) {
 	c.runtimeChain.ConfigErr, c.runtimeChain.TCP, c.runtimeChain.NetworkFilters, c.runtimeChain.NetworkPlan = err,
 		nil, nil, nil
-	// The manager is this chain's own copy; see
-	// [filterChainCompiler.compileHCM].
+	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
 	if h := c.runtimeChain.HTTP; h != nil {
 		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil
 	}
 }
 
-func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
+func (c *chainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	if len(fs) == 0 {
 		c.addError("filters: must not be empty")
 		return
@@ -158,7 +155,7 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 			c.addError("%s: %w", where, err)
 		}
 	}
-	c.rejectMongoOrZooKeeperMetadata(fs)
+	c.checkProtocolMetadata(fs)
 	if c.chainBeingBuilt.runtimeChain.HTTP == nil && c.chainBeingBuilt.runtimeChain.TCP == nil && len(c.errs) == 0 {
 		c.addError("filters: the last filter must be http_connection_manager or tcp_proxy")
 	}
@@ -169,12 +166,12 @@ func (c *filterChainCompiler) compileNetworkFilters(fs []*listenerv3.Filter) {
 	}
 }
 
-// rejectMongoOrZooKeeperMetadata makes the filter chain fail closed if a
-// network filter in fs reads dynamic metadata from an earlier zookeeper_proxy
-// or mongo_proxy filter. gowaypoint does not parse those protocols and never
-// sets that metadata. A DENY rule that depends on the metadata would therefore
-// never match.
-func (c *filterChainCompiler) rejectMongoOrZooKeeperMetadata(fs []*listenerv3.Filter) {
+// checkProtocolMetadata makes the filter chain fail closed if a network filter
+// in fs reads dynamic metadata from an earlier zookeeper_proxy or mongo_proxy
+// filter. gowaypoint does not parse those protocols and never sets that
+// metadata. A DENY rule that depends on the metadata would therefore never
+// match.
+func (c *chainCompiler) checkProtocolMetadata(fs []*listenerv3.Filter) {
 	for i, f := range fs {
 		var namespace string
 		switch messageNameFromURL(f.GetTypedConfig().GetTypeUrl()) {
@@ -196,7 +193,7 @@ func (c *filterChainCompiler) rejectMongoOrZooKeeperMetadata(fs []*listenerv3.Fi
 
 // compileFilter compiles the network filter f. where identifies f in error
 // messages. Set last if f is the chain's last filter.
-func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
+func (c *chainCompiler) compileFilter(f *listenerv3.Filter, where string, last bool) error {
 	packed, err := c.resolveFilterConfig(f.GetName(), f.GetTypedConfig(), f.GetConfigDiscovery())
 	if err != nil {
 		return err
@@ -209,7 +206,7 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 		return nil
 	}
 	if messageNameFromURL(packed.GetTypeUrl()) == typeHCM {
-		c.skipUnsupportedFieldCheck(packed)
+		c.skipFieldCheck(packed)
 		return terminal(func() { c.compileHCM(packed.GetValue()) })
 	}
 	e, err := c.unpack(packed)
@@ -222,7 +219,7 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 		if err != nil {
 			return err
 		}
-		c.skipUnsupportedFieldCheck(packed)
+		c.skipFieldCheck(packed)
 		return terminal(func() { c.compileHCM(raw) })
 	case *tcpv3.TcpProxy:
 		return terminal(func() { c.compileTCPProxy(m) })
@@ -235,8 +232,8 @@ func (c *filterChainCompiler) compileFilter(f *listenerv3.Filter, where string, 
 // compileNetworkFilter compiles a network filter that precedes the chain's
 // final filter, such as RBAC, and appends it to the chain. e and packed are the
 // filter's configuration in decoded and serialized form.
-func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
-	k := c.dependencyRecorder.opt.FilterRegistry.Network[e.TypeName]
+func (c *chainCompiler) compileNetworkFilter(name, where string, e decodedAny, packed *anypb.Any) error {
+	k := c.depRecorder.opt.FilterRegistry.Network[e.TypeName]
 	if k.New == nil && canSkipUnimplementedFilter(e.TypeName) {
 		return nil
 	}
@@ -247,16 +244,16 @@ func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decoded
 	if err != nil || n == nil {
 		return err
 	}
-	c.addFilterReportNotes(where, n)
+	c.addNotes(where, n)
 	c.chainBeingBuilt.runtimeChain.NetworkFilters = append(c.chainBeingBuilt.runtimeChain.NetworkFilters, n)
 	if entry := newFilterRecheckInfo(n, e, packed); entry.accessControlRole != filterRolePassive ||
 		entry.rbacPolicy != nil {
 		if c.chainBeingBuilt.runtimeChain.NetworkPlan == nil {
-			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.AccessControlFilterList)
+			c.chainBeingBuilt.runtimeChain.NetworkPlan = new(recheck.Plan)
 		}
-		entry.appendToAccessControlList(c.chainBeingBuilt.runtimeChain.NetworkPlan)
+		entry.addToPlan(c.chainBeingBuilt.runtimeChain.NetworkPlan)
 	}
-	if r, ok := n.(filter.FilterThatReadsSNI); ok && r.ReadsServerName() {
+	if r, ok := n.(filter.SNIReader); ok && r.ReadsServerName() {
 		c.chainBeingBuilt.runtimeChain.ReadsServerName = true
 	}
 	return nil
@@ -265,7 +262,7 @@ func (c *filterChainCompiler) compileNetworkFilter(name, where string, e decoded
 // defaultTCPIdleTimeout is Envoy's default for tcp_proxy.idle_timeout.
 const defaultTCPIdleTimeout = defaultUpstreamIdleTimeout
 
-func (c *filterChainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
+func (c *chainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 	out := &compiled.TCPProxy{
 		IdleTimeout: xdsvalue.DurationOr(m.GetIdleTimeout(), defaultTCPIdleTimeout),
 		MaxDuration: m.GetMaxDownstreamConnectionDuration().AsDuration(),
@@ -289,7 +286,7 @@ func (c *filterChainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 		c.chainBeingBuilt.clusterNames = append(c.chainBeingBuilt.clusterNames, w.Name)
 		out.TotalWeight += w.Weight
 	}
-	out.SNIPort = c.sniDynamicForwardProxyPort
+	out.SNIPort = c.sniProxyPort
 	out.ConnectAttempts = int(xdsvalue.ValueOr(m.GetMaxConnectAttempts(), 1))
 	for _, h := range m.GetHashPolicy() {
 		if h.GetSourceIp() != nil {
@@ -309,11 +306,11 @@ func (c *filterChainCompiler) compileTCPProxy(m *tcpv3.TcpProxy) {
 				"forward to a tunnel")
 		}
 	}
-	logs, notes, err := c.dependencyRecorder.opt.compileAccessLogs(m.GetAccessLog())
+	logs, notes, err := c.depRecorder.opt.compileAccessLogs(m.GetAccessLog())
 	if err != nil {
 		c.addError("tcp_proxy: access_log: %w", err)
 	}
 	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, notes...)
-	out.AccessLogs, out.LogDetails = logs, filter.FieldsNeededByAccessLogs(logs)
+	out.AccessLogs, out.LogDetails = logs, filter.LoggedFields(logs)
 	c.chainBeingBuilt.runtimeChain.TCP = out
 }

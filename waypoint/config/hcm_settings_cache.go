@@ -22,18 +22,18 @@ var hcmRouteFieldNumbers = protoFieldNumbers(&hcmv3.HttpConnectionManager{}, "rd
 // serialized bytes. Each compilation starts with an empty cache, so no entry
 // outlives the chains and clusters that use it.
 type compiledSettingsCache struct {
-	// httpConnManagersByConfig holds each distinct http_connection_manager,
-	// compiled without its routes. All chains with that manager share its
-	// filters, loggers and tracer.
-	httpConnManagersByConfig map[string]*filterChainCompiler
-	clusterSettingsByConfig  map[string]*compiledClusterSettings
+	// managers holds each distinct http_connection_manager, compiled without
+	// its routes. All chains with that manager share its filters, loggers and
+	// tracer.
+	managers                map[string]*chainCompiler
+	clusterSettingsByConfig map[string]*clusterSettings
 	serializedProtoSplitter
 }
 
 func newCompiledSettingsCache() *compiledSettingsCache {
 	return &compiledSettingsCache{
-		httpConnManagersByConfig: map[string]*filterChainCompiler{},
-		clusterSettingsByConfig:  map[string]*compiledClusterSettings{},
+		managers:                map[string]*chainCompiler{},
+		clusterSettingsByConfig: map[string]*clusterSettings{},
 	}
 }
 
@@ -41,27 +41,27 @@ func newCompiledSettingsCache() *compiledSettingsCache {
 // filter chain. Many chains differ only in their routes, so all other settings
 // are compiled once and cached. Each chain gets a copy of the cached result,
 // plus its own routes.
-func (c *filterChainCompiler) compileHCM(raw []byte) {
-	routeBytes, rest, err := c.dependencyRecorder.commonSettingsCache.partitionByFieldNumber(raw, hcmRouteFieldNumbers)
+func (c *chainCompiler) compileHCM(raw []byte) {
+	routeBytes, rest, err := c.depRecorder.commonSettingsCache.partition(raw, hcmRouteFieldNumbers)
 	if err != nil {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	m := c.dependencyRecorder.commonSettingsCache.httpConnManagersByConfig[string(rest)]
+	m := c.depRecorder.commonSettingsCache.managers[string(rest)]
 	if m == nil {
 		m = c.compileHCMWithoutRoutes(rest)
-		c.dependencyRecorder.commonSettingsCache.httpConnManagersByConfig[string(rest)] = m
+		c.depRecorder.commonSettingsCache.managers[string(rest)] = m
 	}
 	c.chainBeingBuilt.reportNotes = append(c.chainBeingBuilt.reportNotes, m.chainBeingBuilt.reportNotes...)
 	c.chainBeingBuilt.pendingResources = append(c.chainBeingBuilt.pendingResources,
 		m.chainBeingBuilt.pendingResources...)
 	c.errs = append(c.errs, m.errs...)
-	c.dependencyRecorder.dependenciesSoFar.resourceLookups = append(
-		c.dependencyRecorder.dependenciesSoFar.resourceLookups,
-		m.dependencyRecorder.dependenciesSoFar.resourceLookups...)
-	c.dependencyRecorder.dependenciesSoFar.resourcesAwaitedByFilters = append(
-		c.dependencyRecorder.dependenciesSoFar.resourcesAwaitedByFilters,
-		m.dependencyRecorder.dependenciesSoFar.resourcesAwaitedByFilters...)
+	c.depRecorder.dependenciesSoFar.resourceLookups = append(
+		c.depRecorder.dependenciesSoFar.resourceLookups,
+		m.depRecorder.dependenciesSoFar.resourceLookups...)
+	c.depRecorder.dependenciesSoFar.awaited = append(
+		c.depRecorder.dependenciesSoFar.awaited,
+		m.depRecorder.dependenciesSoFar.awaited...)
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats, m.chainBeingBuilt.xdsFieldStats...)
 	if m.chainBeingBuilt.runtimeChain.HTTP == nil {
 		return
@@ -73,22 +73,22 @@ func (c *filterChainCompiler) compileHCM(raw []byte) {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.configTypeByFilterName, c.disabledFilters, c.accessControlInfoPerFilter = m.configTypeByFilterName,
+	c.filterTypes, c.disabledFilters, c.accessInfo = m.filterTypes,
 		m.disabledFilters,
-		m.accessControlInfoPerFilter
+		m.accessInfo
 	c.compileRoutes(routes, &h)
-	c.protosFromOtherResources = append(c.protosFromOtherResources, routes)
+	c.externalProtos = append(c.externalProtos, routes)
 }
 
 // compileHCMWithoutRoutes compiles raw, a serialized HttpConnectionManager with
 // the routes removed. Several filter chains can share the result. The result is
-// a new filterChainCompiler that holds the compiled settings, any errors and
+// a new chainCompiler that holds the compiled settings, any errors and
 // warnings, and a count of the xDS fields that are set.
-func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCompiler {
-	x := &filterChainCompiler{
-		protoAnyDecoder:    newAnyDecoder(),
-		dependencyRecorder: &dependencyRecorder{configCompilation: c.dependencyRecorder.configCompilation},
-		chainBeingBuilt:    &compiledFilterChain{runtimeChain: &compiled.Chain{}},
+func (c *chainCompiler) compileHCMWithoutRoutes(raw []byte) *chainCompiler {
+	x := &chainCompiler{
+		anyDecoder:      newAnyDecoder(),
+		depRecorder:     &depRecorder{compilation: c.depRecorder.compilation},
+		chainBeingBuilt: &compiledChain{runtimeChain: &compiled.Chain{}},
 	}
 	manager := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, manager); err != nil {
@@ -96,12 +96,12 @@ func (c *filterChainCompiler) compileHCMWithoutRoutes(raw []byte) *filterChainCo
 		return x
 	}
 	x.compileHCMOptions(manager)
-	x.chainBeingBuilt.xdsFieldStats = []*xdsFieldSupportStats{
-		c.dependencyRecorder.fieldCounter.countFields(x.protoAnyDecoder,
-			append(x.protosFromOtherResources, manager)...),
+	x.chainBeingBuilt.xdsFieldStats = []*fieldStats{
+		c.depRecorder.fieldCounter.countFields(x.anyDecoder,
+			append(x.externalProtos, manager)...),
 	}
 	// Release the decoded messages, because thousands of Services may each have
 	// a manager.
-	x.protoAnyDecoder, x.protosFromOtherResources = nil, nil
+	x.anyDecoder, x.externalProtos = nil, nil
 	return x
 }

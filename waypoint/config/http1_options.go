@@ -16,7 +16,7 @@ import (
 // downstream if ProxyConfig sets proxyHeaders.preserveHttp1HeaderCase. Any
 // other stateful formatter is reported as unsupported, and names are written in
 // lower case.
-func (d *protoAnyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.CaseFormat {
+func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.CaseFormat {
 	switch f := o.GetHeaderKeyFormat().GetHeaderFormat().(type) {
 	case *corev3.Http1ProtocolOptions_HeaderKeyFormat_ProperCaseWords_:
 		return header.CaseFormat{ProperCase: true}
@@ -34,7 +34,7 @@ func (d *protoAnyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) head
 
 // compileHTTP1Options compiles the options that change how HTTP/1.1 requests
 // are parsed.
-func (c *filterChainCompiler) compileHTTP1Options(o *corev3.Http1ProtocolOptions, h *compiled.HTTPManager) {
+func (c *chainCompiler) compileHTTP1Options(o *corev3.Http1ProtocolOptions, h *compiled.HTTPManager) {
 	h.RejectAbsoluteURL = !xdsvalue.ValueOr(o.GetAllowAbsoluteUrl(), true)
 	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {
 		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: patterns})

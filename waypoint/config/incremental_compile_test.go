@@ -116,7 +116,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			push.change(res.ByType(push.typeURL, false))
 			var now *compiled.Config
 			if hinted {
-				now = c.CompileIncrementally(res, ChangedResourceNames{push.typeURL: {push.name}})
+				now = c.CompileIncrementally(res, Changes{push.typeURL: {push.name}})
 			} else {
 				now, _ = c.Compile(res)
 			}

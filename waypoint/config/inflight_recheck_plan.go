@@ -36,12 +36,11 @@ const (
 	filterRolePassive
 )
 
-// accessControlRoleOfFilterType classifies the filter with the given protobuf
-// configuration type. The filter either can deny requests, changes request
-// attributes, or has no effect on access. An unlisted type is assumed to deny
-// requests. The class determines whether a change to the filter affects
-// in-flight requests.
-func accessControlRoleOfFilterType(configType string) filterEffectOnAuthorization {
+// filterRole classifies the filter with the given protobuf configuration type.
+// The filter either can deny requests, changes request attributes, or has no
+// effect on access. An unlisted type is assumed to deny requests. The class
+// determines whether a change to the filter affects in-flight requests.
+func filterRole(configType string) filterEffectOnAuthorization {
 	switch configType {
 	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
 		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
@@ -79,12 +78,11 @@ func accessControlRoleOfFilterType(configType string) filterEffectOnAuthorizatio
 // A filterAccessControlInfo holds the facts about one filter that decide
 // whether in-flight requests may continue after a configuration change. These
 // include a hash of the filter's configuration, and whether the filter can deny
-// or modify requests. The entries of a chain are collected in a
-// [recheck.AccessControlFilterList].
+// or modify requests. The entries of a chain are collected in a [recheck.Plan].
 type filterAccessControlInfo struct {
-	configHash        recheck.FilterConfigHash
+	configHash        recheck.ConfigHash
 	accessControlRole filterEffectOnAuthorization
-	rbacPolicy        filter.StatelessAuthzFilter // nil unless the filter can be evaluated again
+	rbacPolicy        filter.Reevaluator // nil unless the filter can be evaluated again
 }
 
 // newFilterRecheckInfo classifies the filter f by whether it can deny or modify
@@ -92,11 +90,11 @@ type filterAccessControlInfo struct {
 // uses the result to decide whether in-flight requests may continue. e and
 // packed are the filter's configuration in decoded and serialized form.
 func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessControlInfo {
-	entry := filterAccessControlInfo{accessControlRole: accessControlRoleOfFilterType(e.TypeName)}
+	entry := filterAccessControlInfo{accessControlRole: filterRole(e.TypeName)}
 	if _, ok := f.(filter.NonAuthzHTTPFilter); ok {
 		entry.accessControlRole = filterRolePassive
 	}
-	if p, ok := f.(filter.StatelessAuthzFilter); ok {
+	if p, ok := f.(filter.Reevaluator); ok {
 		entry.rbacPolicy, entry.accessControlRole = p, filterRolePassive
 		if p.WritesRequestMetadata() {
 			entry.accessControlRole = filterRoleChangesAttributes
@@ -122,23 +120,23 @@ const typeWasmFilter = "envoy.extensions.filters.http.wasm.v3.Wasm"
 // hashPluginName returns the hash for a Wasm plugin or Go filter that ECDS
 // delivers under name. All versions of a plugin have the same hash, so an update
 // keeps in-flight requests, as in Envoy. Adding a plugin still drains them.
-func hashPluginName(name string) recheck.FilterConfigHash {
-	return recheck.FilterConfigHash(computeDigest([]byte("plugin " + name)))
+func hashPluginName(name string) recheck.ConfigHash {
+	return recheck.ConfigHash(computeDigest([]byte("plugin " + name)))
 }
 
-// appendToAccessControlList adds the filter that e describes to p. After a
-// configuration change, the proxy compares the old and new p to decide whether
-// in-flight requests may continue. The result is true if the filter was added
-// as one that can reject requests or change their attributes.
-func (e filterAccessControlInfo) appendToAccessControlList(p *recheck.AccessControlFilterList) (isStage bool) {
+// addToPlan adds the filter that e describes to p. After a configuration
+// change, the proxy compares the old and new p to decide whether in-flight
+// requests may continue. The result is true if the filter was added as one that
+// can reject requests or change their attributes.
+func (e filterAccessControlInfo) addToPlan(p *recheck.Plan) (isStage bool) {
 	if e.rbacPolicy != nil {
-		p.AddRBACFilter(e.configHash, e.rbacPolicy)
+		p.AddRBAC(e.configHash, e.rbacPolicy)
 	}
 	switch e.accessControlRole {
 	case filterRoleAccessControl:
-		p.AppendFilterThatCanDeny(e.configHash)
+		p.AddGuard(e.configHash)
 	case filterRoleChangesAttributes:
-		p.AddRequestMutatingFilter(e.configHash)
+		p.AddTransformer(e.configHash)
 	case filterRolePassive:
 	}
 	return e.accessControlRole != filterRolePassive
@@ -154,37 +152,34 @@ func (e filterAccessControlInfo) appendToAccessControlList(p *recheck.AccessCont
 // to a filter's per-route settings therefore counts as a change to the whole
 // filter. For the same reason, an RBAC filter with per-route settings is not
 // evaluated again, and is treated like any other access control filter.
-func (c *filterChainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
-	if len(c.disabledFilters) == 0 && len(c.filtersWithPerRouteConfig) == 0 {
+func (c *chainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *routev3.RouteConfiguration) {
+	if len(c.disabledFilters) == 0 && len(c.perRouteFilters) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.AccessControlFilterList), slices.Clone(h.Filters)
-	for i, entry := range c.accessControlInfoPerFilter {
+	h.RecheckPlan, h.Filters = new(recheck.Plan), slices.Clone(h.Filters)
+	for i, entry := range c.accessInfo {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
-		if off && !c.filtersToggledByRoutes[name] {
+		if off && !c.routeToggled[name] {
 			continue
 		}
-		if c.filtersWithPerRouteConfig[name] &&
+		if c.perRouteFilters[name] &&
 			(entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil) {
 			if entry.rbacPolicy != nil {
 				entry.rbacPolicy, entry.accessControlRole = nil, filterRoleAccessControl
 			}
-			entry.configHash = hashFilterAndPerRouteConfig(entry.configHash, name, off, rc)
+			entry.configHash = hashFilter(entry.configHash, name, off, rc)
 		}
-		h.Filters[i].IsRecheckStage = entry.appendToAccessControlList(h.RecheckPlan)
+		h.Filters[i].IsRecheckStage = entry.addToPlan(h.RecheckPlan)
 	}
 }
 
-// hashFilterAndPerRouteConfig returns a hash of the named filter's
-// configuration including its per-route settings, for detecting changes. key is
-// the hash without per-route settings, and off is true if the filter is
-// disabled by default. The hash covers each route in rc that configures the
-// filter, including the route's match conditions. Other routes do not affect
-// it.
-func hashFilterAndPerRouteConfig(
-	key recheck.FilterConfigHash, name string, off bool, rc *routev3.RouteConfiguration,
-) recheck.FilterConfigHash {
+// hashFilter returns a hash of the named filter's configuration including its
+// per-route settings, for detecting changes. key is the hash without per-route
+// settings, and off is true if the filter is disabled by default. The hash
+// covers each route in rc that configures the filter, including the route's
+// match conditions. Other routes do not affect it.
+func hashFilter(key recheck.ConfigHash, name string, off bool, rc *routev3.RouteConfiguration) recheck.ConfigHash {
 	h := sha256.New()
 	hashLengthPrefixedBytes(h, key[:])
 	if off {

@@ -16,9 +16,9 @@ import (
 // The metadata and filter state keys under which Envoy passes a restored
 // original destination.
 const (
-	originalDstNamespace          = "envoy.filters.listener.original_dst"
-	originalDstAddressMetadataKey = "local"
-	originalDstOverrideKey        = "envoy.network.transport_socket.original_dst_address"
+	originalDstNamespace   = "envoy.filters.listener.original_dst"
+	originalDstKey         = "local"
+	originalDstOverrideKey = "envoy.network.transport_socket.original_dst_address"
 )
 
 // A tunnelingListener is a compiled internal listener that wraps each
@@ -38,21 +38,21 @@ type tunnelingListener struct {
 	filterStateEntries      []filterStateEntry
 	authorityHeaderTemplate substitutionFormatString
 	connectHeaders          []connectHeader
-	usePOSTInsteadOfCONNECT bool
-	// readsPeerHeadersFromResponse is propagate_response_headers. Only the
-	// headers that identify the peer are used.
-	readsPeerHeadersFromResponse bool
+	usePOST                 bool
+	// readsPeerHeaders is propagate_response_headers. Only the headers that
+	// identify the peer are used.
+	readsPeerHeaders bool
 
 	upstreamCluster connectTunnelCluster
 }
 
 // A filterStateEntry is one entry of a set_filter_state filter.
 type filterStateEntry struct {
-	key                       string
-	value                     substitutionFormatString
-	skipIfEmpty               bool
-	shareUpstream             bool
-	sharedWithAllUpstreamHops bool
+	key           string
+	value         substitutionFormatString
+	skipIfEmpty   bool
+	shareUpstream bool
+	transitive    bool
 }
 
 type connectHeader struct {
@@ -62,31 +62,31 @@ type connectHeader struct {
 
 // A connectTunnelCluster is the cluster to which an internal listener such as
 // connect_originate sends its CONNECT requests. The cluster's endpoint is
-// another such listener if targetInternalListener is set, or a fixed address if
+// another such listener if listener is set, or a fixed address if
 // endpointHostPort is set. Otherwise the cluster connects to the original
 // destination.
 type connectTunnelCluster struct {
 	name                     string
-	clusterSettings          *compiledClusterSettings
+	clusterSettings          *clusterSettings
 	transportSocket          *transportSocket
-	targetInternalListener   *tunnelingListener // set for an internal endpoint
+	listener                 *tunnelingListener // set for an internal endpoint
 	internalEndpointMetadata *corev3.Metadata
 	endpointHostPort         string // set for a socket endpoint
 
-	serializedLoadAssignment []byte // the EDS resource with the endpoint
+	rawAssignment []byte // the EDS resource with the endpoint
 }
 
-// buildDialStepsToEndpoint returns the connection layers (TCP, TLS, CONNECT),
-// outermost first, that the tunneling listener p uses to reach an endpoint. e
-// holds the endpoint's address, metadata and filter state.
-func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo) ([]compiled.Hop, error) {
+// buildHops returns the connection layers (TCP, TLS, CONNECT), outermost first,
+// that the tunneling listener p uses to reach an endpoint. e holds the
+// endpoint's address, metadata and filter state.
+func (p *tunnelingListener) buildHops(e internalListenerConnInfo) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
 	e.localAddr = netip.AddrPort{}
 	if p.hasOriginalDstFilter {
 		// Like Envoy, try metadata first and then filter state.
-		s, ok := e.lookupMetadata(originalDstNamespace, originalDstAddressMetadataKey)
+		s, ok := e.lookupMetadata(originalDstNamespace, originalDstKey)
 		if !ok {
 			s = e.filterState[filter.OriginalDstLocalKey].value
 		}
@@ -119,7 +119,7 @@ func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo)
 			// Envoy's object factory creates nothing from a missing value.
 			v = ""
 		}
-		e.filterState[s.key] = filterStateValue{v, s.sharedWithAllUpstreamHops}
+		e.filterState[s.key] = filterStateValue{v, s.transitive}
 		if s.shareUpstream {
 			shared[s.key] = e.filterState[s.key]
 		}
@@ -128,14 +128,14 @@ func (p *tunnelingListener) buildDialStepsToEndpoint(e internalListenerConnInfo)
 	if err != nil {
 		return nil, err
 	}
-	hops = append(hops, p.upstreamCluster.transportSocket.tlsAndProxyProtocolLayers...)
+	hops = append(hops, p.upstreamCluster.transportSocket.layers...)
 	authority, ok := p.authorityHeaderTemplate.eval(&e)
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
 			"metadata has no destination", p.listenerName)
 	}
 	c := &compiled.ConnectRequest{
-		Authority: authority, UsePost: p.usePOSTInsteadOfCONNECT, WantsPeerInfo: p.readsPeerHeadersFromResponse,
+		Authority: authority, UsePost: p.usePOST, WantsPeerInfo: p.readsPeerHeaders,
 		Cluster: p.upstreamCluster.name,
 	}
 	for _, h := range p.connectHeaders {
@@ -161,8 +161,8 @@ func (p *tunnelingListener) buildDialStepsToCluster(
 ) ([]compiled.Hop, error) {
 	c := &p.upstreamCluster
 	switch {
-	case c.targetInternalListener != nil:
-		return c.targetInternalListener.buildDialStepsToEndpoint(internalListenerConnInfo{
+	case c.listener != nil:
+		return c.listener.buildHops(internalListenerConnInfo{
 			endpointMetadata: c.internalEndpointMetadata, upstreamTransportSocket: c.transportSocket,
 			filterState: shared,
 		})

@@ -28,22 +28,22 @@ type compiledIPRange struct {
 	// chainRefs lists the filter chains that the range's leaves name.
 	chainRefs              []filterChainRef
 	filterChainMatchErrors []string
-	xdsFieldStats          *xdsFieldSupportStats
+	xdsFieldStats          *fieldStats
 }
 
 // A filterChainRef records which filter chain a name in a filter chain matcher
 // referred to. The chain is nil if none had that name.
 type filterChainRef struct {
 	name  string
-	chain *compiledFilterChain
+	chain *compiledChain
 }
 
 // A cidrPrefixMatch is one CIDR prefix of an IPMatcher, together with the
 // filter chains for that prefix by destination port.
 type cidrPrefixMatch struct {
-	prefix                    netip.Prefix
-	appliesOnlyAsLongestMatch bool
-	chainsByPort              *compiled.PortMatch
+	prefix       netip.Prefix
+	longestOnly  bool
+	chainsByPort *compiled.PortMatch
 }
 
 // extractIPMatcherBytes returns the serialized IPMatcher in a, unwrapping a
@@ -67,8 +67,8 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 	if err != nil {
 		return nil, err
 	}
-	m.decoder.skipUnsupportedFieldCheck(packed)
-	prefixMatches := make([]cidrPrefixMatch, 0, len(m.ipRangesFromPreviousPush.elements)+1)
+	m.decoder.skipFieldCheck(packed)
+	prefixMatches := make([]cidrPrefixMatch, 0, len(m.prevRanges.elements)+1)
 	var failed error
 	n := 0
 	rest, err := extractProtoFields(raw, rangeMatchersFieldNumber, func(_, one []byte) {
@@ -76,7 +76,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 		if r.err != nil && failed == nil {
 			failed = fmt.Errorf("range_matchers[%d]: %w", n, r.err)
 		}
-		m.chainSelectionErrors = append(m.chainSelectionErrors, r.filterChainMatchErrors...)
+		m.errs = append(m.errs, r.filterChainMatchErrors...)
 		m.ipMatcherFieldStats = append(m.ipMatcherFieldStats, r.xdsFieldStats)
 		prefixMatches = append(prefixMatches, r.prefixes...)
 		n++
@@ -101,7 +101,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 // maps CIDR ranges to filter chains. If the entry and the chains that it refers
 // to are unchanged since the previous push, the previous result is reused.
 func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
-	r := m.ipRangesFromPreviousPush.findByKey(raw)
+	r := m.prevRanges.findByKey(raw)
 	if r == nil || !m.canReuseCompiledIPRange(r) {
 		r = m.compileRange(raw)
 		r.serializedRange = string(raw)
@@ -117,7 +117,7 @@ func (m *matcherCompiler) canReuseCompiledIPRange(r *compiledIPRange) bool {
 	for _, l := range r.chainRefs {
 		// If the chain is still in the listener and names are unique, its name
 		// must resolve to it.
-		if l.chain != nil && m.hasUniqueChainNames && l.chain.listener == m.listener {
+		if l.chain != nil && m.uniqueNames && l.chain.listener == m.listener {
 			continue
 		}
 		if m.chainsByName[l.name] != l.chain {
@@ -130,12 +130,12 @@ func (m *matcherCompiler) canReuseCompiledIPRange(r *compiledIPRange) bool {
 func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	one := &matcherv3.IPMatcher_IPRangeMatcher{}
 	if err := proto.Unmarshal(raw, one); err != nil {
-		return &compiledIPRange{err: err, xdsFieldStats: &xdsFieldSupportStats{}}
+		return &compiledIPRange{err: err, xdsFieldStats: &fieldStats{}}
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
-		chainRefs: x.chainRefs, filterChainMatchErrors: x.chainSelectionErrors,
+		chainRefs: x.chainRefs, filterChainMatchErrors: x.errs,
 		xdsFieldStats: m.comp.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
@@ -180,10 +180,10 @@ func buildAddressTable(prefixMatches []cidrPrefixMatch, fallback *compiled.PortM
 	var lengths []int
 	for _, r := range prefixMatches {
 		l := byPrefix[r.prefix]
-		if l.own == nil || !r.appliesOnlyAsLongestMatch {
+		if l.own == nil || !r.longestOnly {
 			l.own = mergePorts(l.own, r.chainsByPort)
 		}
-		if !r.appliesOnlyAsLongestMatch {
+		if !r.longestOnly {
 			l.inherited = mergePorts(l.inherited, r.chainsByPort)
 		}
 		byPrefix[r.prefix] = l

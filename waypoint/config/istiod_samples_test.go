@@ -18,11 +18,11 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 		}
 	}
 	for _, n := range rep.Notes {
-		t.Errorf("unexpected warning about %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about %s: %s", n.Resource, n.Text)
 	}
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
 		t.Fatalf("listeners = %+v, want only connect_terminate, with TLS", p.Listeners)
 	}
-	t.Logf("%d honoured, %d inert", rep.FieldCountBySupportLevel[xdsfields.Supported],
-		rep.FieldCountBySupportLevel[xdsfields.IgnoredWithoutEffect])
+	t.Logf("%d honoured, %d inert", rep.FieldCounts[xdsfields.Supported],
+		rep.FieldCounts[xdsfields.IgnoredWithoutEffect])
 }

@@ -38,22 +38,22 @@ type pendingClusterUpdate struct {
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
-	// stopWaitingForSecretsAt is when the newest version becomes active even
-	// without its secrets. Zero means never.
-	stopWaitingForSecretsAt time.Time
+	// deadline is when the newest version becomes active even without its
+	// secrets. Zero means never.
+	deadline time.Time
 }
 
-// hasSecretWaitTimedOut reports whether the cluster has waited too long for its
-// TLS secrets. Its newest version then becomes active without them.
-func (h *pendingClusterUpdate) hasSecretWaitTimedOut() bool {
-	return !h.stopWaitingForSecretsAt.IsZero() && !time.Now().Before(h.stopWaitingForSecretsAt)
+// timedOut reports whether the cluster has waited too long for its TLS secrets.
+// Its newest version then becomes active without them.
+func (h *pendingClusterUpdate) timedOut() bool {
+	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
 }
 
 // newestOrLastGoodCluster decides which version of a cluster to activate. It
 // normally returns the newest version, b. It keeps the previous version if that
 // one is usable and b is unsupported or is missing TLS secrets.
-func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledClusterSettings) *compiledClusterSettings {
-	if previous.clusterTemplate.ConfigErr != nil || g.disableFallbackToOldConfig {
+func (g *compilation) newestOrLastGoodCluster(previous, b *clusterSettings) *clusterSettings {
+	if previous.clusterTemplate.ConfigErr != nil || g.noFallback {
 		return b
 	}
 	h := &pendingClusterUpdate{
@@ -71,20 +71,19 @@ func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledCluster
 			return b
 		}
 		if previous.securitySettingsKey() != b.securitySettingsKey() {
-			h.stopWaitingForSecretsAt = time.Now().Add(secretWaitTimeout)
+			h.deadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.fallbackToOlderVersion != nil &&
-				!previous.fallbackToOlderVersion.stopWaitingForSecretsAt.IsZero() {
-				h.stopWaitingForSecretsAt = previous.fallbackToOlderVersion.stopWaitingForSecretsAt
+			if previous.fallback != nil && !previous.fallback.deadline.IsZero() {
+				h.deadline = previous.fallback.deadline
 			}
-			if h.hasSecretWaitTimedOut() {
+			if h.timedOut() {
 				return b
 			}
 		}
 		h.awaitedSecrets = b.secrets
 	}
-	out.fallbackToOlderVersion, out.xdsFieldStats = h, b.xdsFieldStats
+	out.fallback, out.xdsFieldStats = h, b.xdsFieldStats
 	out.secrets = slices.Clone(h.tlsSecretsInUse)
 	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
@@ -97,14 +96,14 @@ func (g *configCompilation) newestOrLastGoodCluster(previous, b *compiledCluster
 // copySecuritySettingsFrom copies the upstream TLS, SNI and PROXY protocol
 // settings from newest, the latest version of a cluster, into b. It returns
 // false and leaves b unchanged if those settings failed to compile in newest.
-func (b *compiledClusterSettings) copySecuritySettingsFrom(newest *compiledClusterSettings) bool {
-	if newest.securitySettingsFailedToCompile {
+func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
+	if newest.securityFailed {
 		return false
 	}
 	if b.securitySettingsKey() == newest.securitySettingsKey() {
 		return true
 	}
-	b.defaultTransportSocket, b.transportSocketMatches = newest.defaultTransportSocket, newest.transportSocketMatches
+	b.defaultSocket, b.socketMatches = newest.defaultSocket, newest.socketMatches
 	b.secrets, b.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
 	b.clusterTemplate.AutoSNI = newest.clusterTemplate.AutoSNI
 	b.clusterTemplate.AutoSANValidation = newest.clusterTemplate.AutoSANValidation
@@ -120,7 +119,7 @@ func (b *compiledClusterSettings) copySecuritySettingsFrom(newest *compiledClust
 // securitySettingsKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
-func (b *compiledClusterSettings) securitySettingsKey() string {
+func (b *clusterSettings) securitySettingsKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
 		for i := range hops {
@@ -137,26 +136,26 @@ func (b *compiledClusterSettings) securitySettingsKey() string {
 	fmt.Fprint(&s, b.clusterTemplate.AutoSANValidation,
 		b.clusterTemplate.AutoSNI && b.clusterTemplate.AutoSANValidation,
 		b.clusterTemplate.SNIHeader)
-	writeHops(b.defaultTransportSocket.tlsAndProxyProtocolLayers)
-	for _, m := range b.transportSocketMatches {
+	writeHops(b.defaultSocket.layers)
+	for _, m := range b.socketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
-		writeHops(m.tlsAndProxyProtocolLayers)
+		writeHops(m.layers)
 	}
 	return s.String()
 }
 
 // listTLSSecretsInUse returns the secrets that the active version of the
 // cluster needs.
-func (b *compiledClusterSettings) listTLSSecretsInUse() []SecretRef {
-	if b.fallbackToOlderVersion != nil {
-		return b.fallbackToOlderVersion.tlsSecretsInUse
+func (b *clusterSettings) listTLSSecretsInUse() []SecretRef {
+	if b.fallback != nil {
+		return b.fallback.tlsSecretsInUse
 	}
 	return b.secrets
 }
 
 // checkSecrets returns an error that lists the missing secrets, or nil if all
 // are available.
-func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
+func (g *compilation) checkSecrets(secrets []SecretRef) error {
 	if g.opt.CheckSecret == nil {
 		return nil
 	}
@@ -169,12 +168,12 @@ func (g *configCompilation) checkSecrets(secrets []SecretRef) error {
 	return errors.Join(errs...)
 }
 
-// isDoneWaitingForSecrets reports whether the cluster b was waiting for secrets
-// and they have now arrived, or the wait has timed out.
-func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) bool {
-	return b.fallbackToOlderVersion != nil && len(b.fallbackToOlderVersion.awaitedSecrets) > 0 &&
-		(b.fallbackToOlderVersion.hasSecretWaitTimedOut() ||
-			g.checkSecrets(b.fallbackToOlderVersion.awaitedSecrets) == nil)
+// secretWaitOver reports whether the cluster b was waiting for secrets and they
+// have now arrived, or the wait has timed out.
+func (g *compilation) secretWaitOver(b *clusterSettings) bool {
+	return b.fallback != nil && len(b.fallback.awaitedSecrets) > 0 &&
+		(b.fallback.timedOut() ||
+			g.checkSecrets(b.fallback.awaitedSecrets) == nil)
 }
 
 // NextWarmingDeadline returns the earliest time at which a cluster stops
@@ -183,10 +182,9 @@ func (g *configCompilation) isDoneWaitingForSecrets(b *compiledClusterSettings) 
 // is waiting.
 func (c *Compiler) NextWarmingDeadline() time.Time {
 	next := c.nextWarmingDeadline
-	for name := range c.clustersAwaitingSecrets {
-		fallback := c.clusters[name].settingsWithoutEndpoints.fallbackToOlderVersion
-		if until := fallback.stopWaitingForSecretsAt; !until.IsZero() &&
-			(next.IsZero() || until.Before(next)) {
+	for name := range c.awaitingSecrets {
+		fallback := c.clusters[name].settings.fallback
+		if until := fallback.deadline; !until.IsZero() && (next.IsZero() || until.Before(next)) {
 			next = until
 		}
 	}

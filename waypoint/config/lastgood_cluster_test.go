@@ -23,14 +23,13 @@ import (
 // requireLastGoodVersionInUse verifies that the report r lists exactly one
 // resource whose update was not applied, and that the resource keeps serving
 // its last valid version. It returns the report's entry for that resource.
-func requireLastGoodVersionInUse(t *testing.T, r *UnsupportedConfigReport) UnappliedResource {
+func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
-	if len(r.UnappliedResources) != 1 || !r.UnappliedResources[0].ServesLastGoodVersion ||
-		r.UnappliedResources[0].Reason == "" {
+	if len(r.Unapplied) != 1 || !r.Unapplied[0].ServesLastGood || r.Unapplied[0].Reason == "" {
 		t.Fatalf("unapplied resources = %+v, want one that serves its last good version, with a reason",
-			r.UnappliedResources)
+			r.Unapplied)
 	}
-	return r.UnappliedResources[0]
+	return r.Unapplied[0]
 }
 
 // TestUnsupportedClusterKeepsLastGoodVersion verifies that a cluster with an
@@ -50,7 +49,7 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 		})
 	p, report := c.Compile(res)
 	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
-		c.clusters[helloworldClusterName].settingsWithoutEndpoints.discoveryType !=
+		c.clusters[helloworldClusterName].settings.discoveryType !=
 			clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Errorf("cluster = %+v, want the last good EDS settings with the one new endpoint", x)
 	}
@@ -58,7 +57,7 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 		t.Errorf("unapplied resource = %+v, want cluster %v", b, helloworldClusterName)
 	}
 	delete(res.Clusters, helloworldClusterName)
-	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.UnappliedResources) > 0 {
+	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.Unapplied) > 0 {
 		t.Error("a deleted cluster is still compiled or reported, want it removed")
 	}
 }
@@ -86,7 +85,7 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		m.TransportSocketMatches = append(m.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
-	p, report := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {helloworldClusterName}}), c.Report()
+	p, report := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
 		p.Clusters[helloworldClusterName].ConfigErr != nil {
@@ -96,20 +95,20 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		t.Error("SecretNames() lacks file-root:/missing.pem, want it listed")
 	}
 	held := p.Clusters[helloworldClusterName]
-	if p = c.CompileIncrementally(res, ChangedResourceNames{}); p.Clusters[helloworldClusterName] != held {
+	if p = c.CompileIncrementally(res, Changes{}); p.Clusters[helloworldClusterName] != held {
 		t.Error("the cluster was recompiled without a change, want the held version")
 	}
 	available = true
-	p, report = c.CompileIncrementally(res, ChangedResourceNames{}), c.Report()
+	p, report = c.CompileIncrementally(res, Changes{}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
-	if slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
-		return b.ServesLastGoodVersion
+	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
+		return b.ServesLastGood
 	}) ||
 		p.Clusters[helloworldClusterName] == held {
 		t.Errorf("unapplied resources after the secret arrived = %+v, want the new cluster applied",
-			report.UnappliedResources)
+			report.Unapplied)
 	}
 }
 
@@ -132,11 +131,11 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
 			t.Errorf("%s: the config differs from a freshly compiled one: %s", name, firstDifference(want, got))
 		}
-		if !slices.ContainsFunc(report.UnappliedResources, func(b UnappliedResource) bool {
-			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGoodVersion && strings.Contains(b.Reason, "typo")
+		if !slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
+			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGood && strings.Contains(b.Reason, "typo")
 		}) {
 			t.Errorf(`unapplied resources = %+v, want %s reported to istiod for "typo" and failing closed`,
-				report.UnappliedResources, name)
+				report.Unapplied, name)
 		}
 	}
 }
@@ -171,12 +170,12 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 		}
 		return nil
 	}
-	p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {"connect_originate"}})
+	p := c.CompileIncrementally(res, Changes{TypeCluster: {"connect_originate"}})
 	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
 		t.Errorf("trusted roots before the secret arrived = %v, want the old ones", got)
 	}
 	available = true
-	if p = c.CompileIncrementally(res, ChangedResourceNames{}); !slices.Equal(trusts(p), []string{"new-root"}) {
+	if p = c.CompileIncrementally(res, Changes{}); !slices.Equal(trusts(p), []string{"new-root"}) {
 		t.Errorf("trusted roots after the secret arrived = %v, want [new-root]", trusts(p))
 	}
 }
@@ -232,7 +231,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		c, res := New(o), loadSampleResources(t)
 		c.Compile(res)
 		push := func() *compiled.Config {
-			p := c.CompileIncrementally(res, ChangedResourceNames{TypeCluster: {helloworldClusterName}})
+			p := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}})
 			return p
 		}
 		setClientCertificate(t, res, "missing")
@@ -247,7 +246,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 			t.Errorf("the warming deadline is in %v, want it now", time.Until(c.NextWarmingDeadline()))
 		}
 		if p := c.CompileIncrementally(res,
-			ChangedResourceNames{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
+			Changes{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
 			wait != secretWaitTimeout {
 			t.Errorf(`secrets in use after %v = %v, want "missing too" after %v`,
 				wait, firstEndpointTLSSecretNames(p), secretWaitTimeout)

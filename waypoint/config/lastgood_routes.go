@@ -34,11 +34,11 @@ import (
 // A cluster keeps its previous version while its newest version is unsupported.
 // See lastgood_cluster.go.
 
-// applyRouteFallbackAndWarming performs the last two steps for the newly
-// compiled filter chain ch. If ch is invalid, it tries to keep serving with the
-// last valid routes. If ch needs a resource that has not arrived, it marks ch
-// as waiting (warming). last is the previous version of the chain, or nil.
-func (g *configCompilation) applyRouteFallbackAndWarming(ch, last *compiledFilterChain) {
+// applyFallbacks performs the last two steps for the newly compiled filter
+// chain ch. If ch is invalid, it tries to keep serving with the last valid
+// routes. If ch needs a resource that has not arrived, it marks ch as waiting
+// (warming). last is the previous version of the chain, or nil.
+func (g *compilation) applyFallbacks(ch, last *compiledChain) {
 	if last != nil {
 		if ch.failedValidation {
 			g.applyLastGoodRoutes(ch, last)
@@ -46,7 +46,7 @@ func (g *configCompilation) applyRouteFallbackAndWarming(ch, last *compiledFilte
 		ch.wasPreviouslyValid = last.wasPreviouslyValid ||
 			errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
 	}
-	ch.hasErrorsOrWarnings = ch.status("").hasErrorsOrWarnings()
+	ch.hasIssues = ch.status("").hasIssues()
 	if g.opt.EnableFilterChainWarming {
 		startChainWarming(ch, last)
 	}
@@ -64,16 +64,16 @@ type lastGoodRoutes struct {
 // applyLastGoodRoutes tries to repair the invalid filter chain ch by
 // recompiling it with its last valid routes. It leaves ch invalid if the error
 // is outside the routes, or if the new routes have changes that
-// [configCompilation.revertInvalidRoutes] cannot undo. last is the previous
-// chain with the same name.
-func (g *configCompilation) applyLastGoodRoutes(ch, last *compiledFilterChain) {
+// [compilation.revertInvalidRoutes] cannot undo. last is the previous chain
+// with the same name.
+func (g *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
 	good := last.lastGoodRoutes.routeConfigOrNil()
 	if !last.failedValidation {
 		_, m := decodeChainAndHCM(last.serializedChain)
 		good = m.GetRouteConfig()
 	}
 	fc, m := decodeChainAndHCM(ch.serializedChain)
-	if g.disableFallbackToOldConfig || good == nil || m.GetRouteConfig() == nil {
+	if g.noFallback || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
 	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
@@ -130,7 +130,7 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 // The result must equal the old configuration, apart from added routes that
 // send a direct response. If any other difference remains, revertInvalidRoutes
 // returns nil.
-func (g *configCompilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+func (g *compilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
 	}
@@ -168,7 +168,7 @@ func routesEqualIgnoringMatch(a, b *routev3.Route) bool {
 // isPlainForwardingRoute reports whether r only forwards requests. Such a route
 // has no rate limit, no per-filter configuration and no field that fails
 // closed.
-func (g *configCompilation) isPlainForwardingRoute(r *routev3.Route) bool {
+func (g *compilation) isPlainForwardingRoute(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}

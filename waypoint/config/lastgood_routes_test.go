@@ -24,7 +24,7 @@ import (
 type pushSimulator struct {
 	t         *testing.T
 	compiler  *Compiler
-	validator *ResourceValidator
+	validator *Validator
 	resources Resources
 }
 
@@ -57,7 +57,7 @@ func (p *pushSimulator) editHTTPConnManager(chain string, change func(*hcmv3.Htt
 // compile validates and compiles the simulator's current xDS resources, as the
 // proxy does after a push. It returns the compiled filter chains by name, and
 // the compiler's report of invalid or unsupported configuration.
-func (p *pushSimulator) compile() (map[string]*compiled.Chain, *UnsupportedConfigReport) {
+func (p *pushSimulator) compile() (map[string]*compiled.Chain, *Report) {
 	p.t.Helper()
 	for name, r := range p.resources.Listeners {
 		accepted, problems := p.validator.ValidateUpdate(TypeListener, name, r, Resource{})
@@ -179,14 +179,14 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			switch {
 			case chains[helloworldClusterName].ConfigErr != nil:
 				serves = none
-			case len(report.UnappliedResources) > 0:
+			case len(report.Unapplied) > 0:
 				serves = some
 			}
 			if serves != x.serves {
-				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.UnappliedResources)
+				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.Unapplied)
 			}
 			if serves != all {
-				if b := report.UnappliedResources; len(b) != 1 || b[0].ServesLastGoodVersion ||
+				if b := report.Unapplied; len(b) != 1 || b[0].ServesLastGood ||
 					!b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("unapplied resources = %+v, want the chain reported to istiod and failing closed", b)
@@ -197,8 +197,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
-				len(report.UnappliedResources) > 0 {
-				t.Errorf("unapplied resources after the revert = %+v, want none", report.UnappliedResources)
+				len(report.Unapplied) > 0 {
+				t.Errorf("unapplied resources after the revert = %+v, want none", report.Unapplied)
 			}
 		})
 	}
@@ -279,11 +279,11 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			p.compile()
 			p.editHTTPConnManager(helloworldClusterName, x.change)
 			chains, report := p.compile()
-			if len(report.UnappliedResources) != 1 ||
-				report.UnappliedResources[0].ServesLastGoodVersion != (x.equivalent != nil) ||
-				!report.UnappliedResources[0].ShouldReportToIstiod {
+			if len(report.Unapplied) != 1 ||
+				report.Unapplied[0].ServesLastGood != (x.equivalent != nil) ||
+				!report.Unapplied[0].ShouldReportToIstiod {
 				t.Errorf("unapplied resources = %+v, want one reported to istiod, with last good = %v",
-					report.UnappliedResources, x.equivalent != nil)
+					report.Unapplied, x.equivalent != nil)
 			}
 			if x.equivalent == nil {
 				if chains[helloworldClusterName].ConfigErr == nil {
@@ -313,15 +313,15 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
-				len(report.UnappliedResources) != 1 ||
-				report.UnappliedResources[0].ServesLastGoodVersion {
+				len(report.Unapplied) != 1 ||
+				report.Unapplied[0].ServesLastGood {
 				t.Errorf("unapplied resources of a new replica = %+v, want one that fails closed",
-					report.UnappliedResources)
+					report.Unapplied)
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
-				len(report.UnappliedResources) > 0 {
-				t.Errorf("unapplied resources after the revert = %+v, want none", report.UnappliedResources)
+				len(report.Unapplied) > 0 {
+				t.Errorf("unapplied resources after the revert = %+v, want none", report.Unapplied)
 			}
 		})
 	}
@@ -343,9 +343,9 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 			return fc.GetName() == helloworldClusterName
 		})
 	})
-	if _, report := p.compile(); slices.ContainsFunc(report.UnappliedResources,
-		func(b UnappliedResource) bool { return b.ServesLastGoodVersion }) {
-		t.Errorf("unapplied resources after the deletion = %+v, want no last good version", report.UnappliedResources)
+	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied,
+		func(b UnappliedResource) bool { return b.ServesLastGood }) {
+		t.Errorf("unapplied resources after the deletion = %+v, want no last good version", report.Unapplied)
 	}
 	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {

@@ -13,22 +13,21 @@ import (
 // Listener.filter_chains.
 var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
-// A serializedFilterChain is one serialized filter chain within a serialized
-// listener.
-type serializedFilterChain struct {
+// A rawChain is one serialized filter chain within a serialized listener.
+type rawChain struct {
 	bytesWithProtobufTag []byte // includes the tag and length
-	tagAndLengthSize     int
-	// nameHash and valid are set by a ResourceValidator. nameHash is the hash
-	// of the chain's name.
+	headerSize           int
+	// nameHash and valid are set by a Validator. nameHash is the hash of the
+	// chain's name.
 	nameHash         uint64
 	passedValidation bool
-	// validationErr holds the errors that a ResourceValidator found. They make
-	// only this chain fail closed.
+	// validationErr holds the errors that a Validator found. They make only
+	// this chain fail closed.
 	validationErr error
 }
 
-func (c *serializedFilterChain) messageBytes() []byte {
-	return c.bytesWithProtobufTag[c.tagAndLengthSize:]
+func (c *rawChain) messageBytes() []byte {
+	return c.bytesWithProtobufTag[c.headerSize:]
 }
 
 // decodeListenerExceptChains decodes a serialized Listener, but leaves its
@@ -40,15 +39,13 @@ func (c *serializedFilterChain) messageBytes() []byte {
 // boundaries. old holds the chains from the previous push, if any. If a slice
 // of message is the same memory as an old chain, that chain is reused without
 // reading the slice.
-func decodeListenerExceptChains(
-	message [][]byte, old []serializedFilterChain,
-) (*listenerv3.Listener, []serializedFilterChain, error) {
+func decodeListenerExceptChains(message [][]byte, old []rawChain) (*listenerv3.Listener, []rawChain, error) {
 	l := &listenerv3.Listener{}
-	chains := make([]serializedFilterChain, 0, len(old)+1)
+	chains := make([]rawChain, 0, len(old)+1)
 	for _, part := range message {
 		// Chains usually keep their order. Look a few ahead, in case some were
 		// removed.
-		k := slices.IndexFunc(old[:min(8, len(old))], func(c serializedFilterChain) bool {
+		k := slices.IndexFunc(old[:min(8, len(old))], func(c rawChain) bool {
 			return isSameByteSlice(c.bytesWithProtobufTag, part)
 		})
 		if k >= 0 {
@@ -57,7 +54,7 @@ func decodeListenerExceptChains(
 		}
 		rest, err := extractProtoFields(part, filterChainsFieldNumber, func(field, chain []byte) {
 			chains = append(chains,
-				serializedFilterChain{bytesWithProtobufTag: field, tagAndLengthSize: len(field) - len(chain)})
+				rawChain{bytesWithProtobufTag: field, headerSize: len(field) - len(chain)})
 		})
 		if err == nil {
 			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(rest, l)
@@ -92,25 +89,25 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 }
 
 // A lazyDecodedListener is a Listener that is decoded except for its filter
-// chains, which are kept in serialized form. A [ResourceValidator] creates it.
-// The compiler reuses it, and so does the validator when the next update of the
+// chains, which are kept in serialized form. A [Validator] creates it. The
+// compiler reuses it, and so does the validator when the next update of the
 // listener arrives.
 type lazyDecodedListener struct {
-	listener              *listenerv3.Listener // without chains; nil once compiled
-	undecodedFilterChains []serializedFilterChain
+	listener  *listenerv3.Listener // without chains; nil once compiled
+	rawChains []rawChain
 }
 
 // decodeListenerExceptChains returns the Listener in r without its filter
 // chains, and separately the filter chains in serialized form.
 //
-// If a [ResourceValidator] has already decoded the listener, the first call
-// returns that copy. It also removes the copy from r, so that the memory can be
-// freed after compilation. Later calls decode the resource again.
-func (r Resource) decodeListenerExceptChains() (*listenerv3.Listener, []serializedFilterChain, error) {
+// If a [Validator] has already decoded the listener, the first call returns
+// that copy. It also removes the copy from r, so that the memory can be freed
+// after compilation. Later calls decode the resource again.
+func (r Resource) decodeListenerExceptChains() (*listenerv3.Listener, []rawChain, error) {
 	if r.lazyListener != nil && r.lazyListener.listener != nil {
 		l := r.lazyListener.listener
 		r.lazyListener.listener = nil
-		return l, r.lazyListener.undecodedFilterChains, nil
+		return l, r.lazyListener.rawChains, nil
 	}
 	l, chains, err := decodeListenerExceptChains(r.serializedChunks(), nil)
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 // load_balancing_policy extension list, which takes precedence. The choice of
 // endpoint does not affect security, so an unsupported policy is replaced by
 // LEAST_REQUEST, istiod's default, and reported in notes.
-func (d *protoAnyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
+func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
 	lb = compiled.LBConfig{
 		ChoiceCount:     2,     // Envoy's default (P2C)
 		PanicThreshold:  50,    // Envoy's default; istiod sends 0
@@ -77,14 +77,14 @@ func unsupportedLBPolicyWarning(field string, policy any) string {
 // list p into lb, as Envoy does. It returns warnings about skipped policies,
 // because Envoy might have supported and used them. nested is true if p is the
 // endpoint_picking_policy of a wrr_locality policy.
-func (d *protoAnyDecoder) compileLBPolicyList(
+func (d *anyDecoder) compileLBPolicyList(
 	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
 ) (notes []string) {
 	found, unknown := false, ""
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.skipUnsupportedFieldCheck(a)
+			d.skipFieldCheck(a)
 			continue
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
@@ -94,7 +94,7 @@ func (d *protoAnyDecoder) compileLBPolicyList(
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.TypeName
 			}
-			d.skipUnsupportedFieldCheck(a)
+			d.skipFieldCheck(a)
 		}
 	}
 	if !found {
@@ -108,7 +108,7 @@ func (d *protoAnyDecoder) compileLBPolicyList(
 
 // compileLBExtension applies the load balancing extension a to lb, and reports
 // whether it is supported.
-func (d *protoAnyDecoder) compileLBExtension(
+func (d *anyDecoder) compileLBExtension(
 	lb *compiled.LBConfig, a *anypb.Any, nested bool,
 ) (notes []string, known bool) {
 	e, err := d.unpack(a)

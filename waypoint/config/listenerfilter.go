@@ -26,7 +26,7 @@ const (
 	typeRawBuffer     = "envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer"
 )
 
-func (d *protoAnyDecoder) compileListenerFilter(out *compiled.InternalListener, f *listenerv3.ListenerFilter) error {
+func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *listenerv3.ListenerFilter) error {
 	if f.GetConfigDiscovery() != nil {
 		return fmt.Errorf("config_discovery is not supported for listener filters")
 	}

@@ -18,12 +18,12 @@ import (
 // all of it when one endpoint changes. A large assignment is therefore split
 // into serialized endpoints, and only new endpoints are decoded.
 
-// largeLoadAssignmentThresholdBytes is the serialized size at which a
-// ClusterLoadAssignment counts as large. The endpoints of a large assignment
-// are decoded and cached individually, which is faster for about 25 endpoints
-// or more. It is a variable so that a test can compare the code paths for large
-// and small assignments.
-var largeLoadAssignmentThresholdBytes = 8 << 10
+// largeAssignmentBytes is the serialized size at which a ClusterLoadAssignment
+// counts as large. The endpoints of a large assignment are decoded and cached
+// individually, which is faster for about 25 endpoints or more. It is a
+// variable so that a test can compare the code paths for large and small
+// assignments.
+var largeAssignmentBytes = 8 << 10
 
 var (
 	localitiesFieldNumber  = protoFieldNumbers(&endpointv3.ClusterLoadAssignment{}, "endpoints")[0]
@@ -42,9 +42,9 @@ type lazyLoadAssignment struct {
 
 // A serializedLbEndpoint is a serialized LbEndpoint of a [lazyLoadAssignment].
 type serializedLbEndpoint struct {
-	protoBytes            []byte
-	localityIndex         int
-	hashIncludingLocality serializedConfigHash // covers the endpoint and its locality
+	protoBytes    []byte
+	localityIndex int
+	fullHash      serializedConfigHash // covers the endpoint and its locality
 }
 
 func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
@@ -67,11 +67,11 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
 			// Only metadata contains maps.
-			metadata, others, err := splitter.partitionByFieldNumber(ep.protoBytes, metadataFieldNumber)
+			metadata, others, err := splitter.partition(ep.protoBytes, metadataFieldNumber)
 			inner = cmp.Or(inner, err)
-			digestInput = appendProtoWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
+			digestInput = appendDeterministic(append(append(digestInput[:0], rest...), others...), metadata,
 				lbEndpointDescriptor)
-			ep.hashIncludingLocality = computeDigest(digestInput)
+			ep.fullHash = computeDigest(digestInput)
 		}
 	})
 	a.ClusterLoadAssignment = &endpointv3.ClusterLoadAssignment{}
@@ -80,10 +80,10 @@ func splitLoadAssignment(raw []byte) (*lazyLoadAssignment, error) {
 	return a, err
 }
 
-// appendProtoWithSortedMaps appends the serialized message raw, of type m, to
-// out with the entries of its maps sorted. istiod serializes map entries in a
+// appendDeterministic appends the serialized message raw, of type m, to out
+// with the entries of its maps sorted. istiod serializes map entries in a
 // different order each time.
-func appendProtoWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
+func appendDeterministic(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
 	var entries [][2]int // spans in out of the current map's entries
 	var mapField protowire.Number
 	for len(raw) > 0 {
@@ -102,7 +102,7 @@ func appendProtoWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor
 		value, _ := protowire.ConsumeBytes(field[tag:])
 		start := len(out)
 		out = append(out, field[:len(field)-len(value)]...)
-		out = appendProtoWithSortedMaps(out, value, fd.Message())
+		out = appendDeterministic(out, value, fd.Message())
 		if !fd.IsMap() {
 			continue
 		}
@@ -133,9 +133,9 @@ func sortByteRanges(b []byte, parts [][2]int) {
 }
 
 // decodeLoadAssignmentLazily decodes the ClusterLoadAssignment in r, except for
-// its endpoints, which stay serialized. If a [ResourceValidator] has already
-// done this work, the first call returns that result and removes it from r.
-// Later calls decode the resource again.
+// its endpoints, which stay serialized. If a [Validator] has already done this
+// work, the first call returns that result and removes it from r. Later calls
+// decode the resource again.
 func (r Resource) decodeLoadAssignmentLazily() (*lazyLoadAssignment, error) {
 	if r.lazyLoadAssignment != nil && r.lazyLoadAssignment.endpoints != nil {
 		a := *r.lazyLoadAssignment
@@ -149,10 +149,8 @@ func (r Resource) decodeLoadAssignmentLazily() (*lazyLoadAssignment, error) {
 // errors to v. For a large, valid resource, it returns the partly decoded
 // message, with the endpoints still serialized, so that the compiler need not
 // decode it again. Otherwise the first result is nil.
-func (c *ResourceValidator) checkAssignment(
-	v *validationErrorCollector, name string, raw []byte,
-) (*lazyLoadAssignment, error) {
-	if len(raw) >= largeLoadAssignmentThresholdBytes {
+func (c *Validator) checkAssignment(v *errorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
+	if len(raw) >= largeAssignmentBytes {
 		if a, err := splitLoadAssignment(raw); err == nil && c.isValidLoadAssignment(name, a) {
 			return a, nil
 		}
@@ -161,11 +159,11 @@ func (c *ResourceValidator) checkAssignment(
 	return nil, c.decodeAndValidate(v, TypeEndpoint, name, raw)
 }
 
-func (c *ResourceValidator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &validationErrorCollector{typeCanContainAnyOrRegex: c.typeCanContainAnyOrRegex}
+func (c *Validator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
+	v := &errorCollector{needsWalk: c.needsWalk}
 	v.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
-		h := c.validationCacheKey(validationCacheKindEndpoint, s.hashIncludingLocality[:])
+		h := c.validationCacheKey(validationCacheKindEndpoint, s.fullHash[:])
 		if c.isKnownValid(h) {
 			continue
 		}
@@ -188,7 +186,7 @@ func (c *ResourceValidator) isValidLoadAssignment(name string, a *lazyLoadAssign
 // endpoints that changed.
 type compiledEndpoint struct {
 	endpoint      *compiled.Endpoint // nil if an earlier endpoint has the same address
-	xdsFieldStats *xdsFieldSupportStats
+	xdsFieldStats *fieldStats
 }
 
 // compileEndpointsIncrementally compiles the endpoints of the large
@@ -196,25 +194,25 @@ type compiledEndpoint struct {
 // reused from the previous push, unless the cluster or an internal listener
 // that they refer to has changed. The result counts the xDS fields that a sets,
 // for the report of unsupported configuration.
-// [compiledClusterSettings.compileEndpoints] handles small resources.
-func (g *configCompilation) compileEndpointsIncrementally(
-	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *dependencyRecorder,
-) (*xdsFieldSupportStats, error) {
+// [clusterSettings.compileEndpoints] handles small resources.
+func (g *compilation) compileEndpointsIncrementally(
+	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *depRecorder,
+) (*fieldStats, error) {
 	before := c.endpointCache
-	if !g.referencedListenersUnchanged(&c.dependencies) {
+	if !g.listenersUnchanged(&c.dependencies) {
 		before = nil
 	}
 	c.endpointCache = make(map[serializedConfigHash]compiledEndpoint, len(a.endpoints))
-	usages := make([]*xdsFieldSupportStats, 0, len(a.endpoints)+1)
+	usages := make([]*fieldStats, 0, len(a.endpoints)+1)
 	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
-		clusterSettings: c.settingsWithoutEndpoints, cluster: out, dependencyRecorder: from,
+		clusterSettings: c.settings, cluster: out, depRecorder: from,
 		seenEndpointKeys:      make(map[string]bool, len(a.endpoints)),
 		clusterHasOneEndpoint: len(a.endpoints) == 1,
 	}
 	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
-		entry := before[s.hashIncludingLocality]
+		entry := before[s.fullHash]
 		if entry.endpoint != nil {
 			list.addCachedEndpoint(entry.endpoint)
 		} else {
@@ -226,10 +224,10 @@ func (g *configCompilation) compileEndpointsIncrementally(
 				list.add(a.Endpoints[s.localityIndex], lb), g.fieldCounter.countFields(newAnyDecoder(), lb),
 			}
 		}
-		c.endpointCache[s.hashIncludingLocality], usages = entry, append(usages, entry.xdsFieldStats)
+		c.endpointCache[s.fullHash], usages = entry, append(usages, entry.xdsFieldStats)
 	}
 	if before != nil {
-		for _, t := range c.dependencies.internalListenersUsed {
+		for _, t := range c.dependencies.listeners {
 			from.lookupListener(t.listenerName)
 		}
 	}

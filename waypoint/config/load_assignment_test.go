@@ -99,8 +99,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Fatalf("%v: ValidateUpdate() problems = %v, want none", push.name, problems)
 		}
 		res.Endpoints[helloworldClusterName] = r
-		now, report := c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}}),
-			c.Report()
+		now, report := c.CompileIncrementally(res, Changes{TypeEndpoint: {helloworldClusterName}}), c.Report()
 
 		old := map[*compiled.Endpoint]bool{}
 		for _, ep := range before.Clusters[helloworldClusterName].Endpoints {
@@ -115,19 +114,19 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		if recompiled != push.recompiled {
 			t.Errorf("%s: recompiled %d endpoints, want %d", push.name, recompiled, push.recompiled)
 		}
-		large := largeLoadAssignmentThresholdBytes
-		largeLoadAssignmentThresholdBytes = len(r.Serialized) + 1 // disables splitting
+		large := largeAssignmentBytes
+		largeAssignmentBytes = len(r.Serialized) + 1 // disables splitting
 		want, wantReport := New(fakeOptions()).Compile(res)
-		largeLoadAssignmentThresholdBytes = large
+		largeAssignmentBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
 			t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
 				push.name, firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
-		if report.FieldCountBySupportLevel != wantReport.FieldCountBySupportLevel ||
+		if report.FieldCounts != wantReport.FieldCounts ||
 			fmt.Sprint(report.FailClosedResources) != fmt.Sprint(wantReport.FailClosedResources) {
-			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCountBySupportLevel,
+			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.FieldCounts,
 				report.FailClosedResources,
-				wantReport.FieldCountBySupportLevel, wantReport.FailClosedResources)
+				wantReport.FieldCounts, wantReport.FailClosedResources)
 		}
 	}
 }
@@ -143,7 +142,7 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
-	p := c.CompileIncrementally(res, ChangedResourceNames{
+	p := c.CompileIncrementally(res, Changes{
 		TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"},
 	})
 	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
@@ -200,7 +199,7 @@ func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 					b.Fatalf("ValidateUpdate() problems = %v, want none", problems)
 				}
 				res.Endpoints[helloworldClusterName] = r
-				c.CompileIncrementally(res, ChangedResourceNames{TypeEndpoint: {helloworldClusterName}})
+				c.CompileIncrementally(res, Changes{TypeEndpoint: {helloworldClusterName}})
 			}
 		})
 	}

@@ -56,7 +56,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	types := []string{"example.com.unknown.Filter"}
-	for name, r := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
+	for name, r := range xdsfields.Load().ExtensionTypeRules {
 		if r.SupportLevel == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
 			types = append(types, name)
 		}
@@ -81,7 +81,7 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 // is listed in fields.txt as an entirely unsupported type.
 func TestBuiltInFiltersAreNotListedAsUnsupported(t *testing.T) {
 	r := builtin.NewFilterRegistry(builtin.Dependencies{})
-	for name, line := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
+	for name, line := range xdsfields.Load().ExtensionTypeRules {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
 		if (http || network) && line.SupportLevel == xdsfields.FailClosed {

@@ -25,10 +25,10 @@ type extensionVersion struct {
 //
 // If there is no previous version, the chain warms instead, because its new
 // routes and policies may rely on the filter.
-func (c *filterChainCompiler) compileExtensionConfig(
+func (c *chainCompiler) compileExtensionConfig(
 	name string, packed *anypb.Any, h *compiled.HTTPManager,
 ) (extensionVersion, error) {
-	chain, loaded := c.chainBeingBuilt, c.dependencyRecorder.loadedExtensions
+	chain, loaded := c.chainBeingBuilt, c.depRecorder.loadedExtensions
 	pending := len(chain.pendingResources)
 	e, f, err := c.compileHTTPFilter(name, packed, h)
 	next := extensionVersion{packed, e, f}

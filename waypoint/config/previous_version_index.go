@@ -2,14 +2,14 @@ package config
 
 import "slices"
 
-// A previouslyCompiledItems finds the compiled filter chains or IP ranges of a
-// listener from the previous push, so that the compiler can reuse them. The key
-// is the name for a filter chain, and the serialized bytes for an IP range.
+// A previousItems finds the compiled filter chains or IP ranges of a listener
+// from the previous push, so that the compiler can reuse them. The key is the
+// name for a filter chain, and the serialized bytes for an IP range.
 //
 // A listener may have 10,000 such elements, and a push usually keeps their
 // order. A lookup therefore first tries the element after the last one found. A
 // map is built only if that guess fails repeatedly.
-type previouslyCompiledItems[T any] struct {
+type previousItems[T any] struct {
 	elements             []*T
 	keyOf                func(*T) string
 	nextExpectedPosition int
@@ -17,21 +17,21 @@ type previouslyCompiledItems[T any] struct {
 	positionByKey        map[string]int
 }
 
-// maxLinearSearchesBeforeIndexing is how many lookups a
-// [previouslyCompiledItems] performs by linear search before it switches to a
-// map. Building the map costs about as much as this number of linear searches.
-const maxLinearSearchesBeforeIndexing = 4
+// maxLinearSearches is how many lookups a [previousItems] performs by linear
+// search before it switches to a map. Building the map costs about as much as
+// this number of linear searches.
+const maxLinearSearches = 4
 
 // findByKey returns the filter chain or IP range with the given key that was
 // compiled for the previous push. It returns nil if there is none.
-func (e *previouslyCompiledItems[T]) findByKey(key []byte) *T {
+func (e *previousItems[T]) findByKey(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextExpectedPosition
 	if at >= len(e.elements) || !has(e.elements[at]) {
-		if e.lookupMissCount++; e.lookupMissCount <= maxLinearSearchesBeforeIndexing {
+		if e.lookupMissCount++; e.lookupMissCount <= maxLinearSearches {
 			at = slices.IndexFunc(e.elements, has)
 		} else {
-			at = e.getOrBuildIndexByKey()[string(key)] - 1
+			at = e.ensureIndex()[string(key)] - 1
 		}
 	}
 	if at < 0 {
@@ -41,10 +41,10 @@ func (e *previouslyCompiledItems[T]) findByKey(key []byte) *T {
 	return e.elements[at]
 }
 
-// getOrBuildIndexByKey returns a map from each key to its index in e.elements
-// plus one, so that 0 means not found. For a duplicate key, the first element
-// wins. The map is built on first use.
-func (e *previouslyCompiledItems[T]) getOrBuildIndexByKey() map[string]int {
+// ensureIndex returns a map from each key to its index in e.elements plus one,
+// so that 0 means not found. For a duplicate key, the first element wins. The
+// map is built on first use.
+func (e *previousItems[T]) ensureIndex() map[string]int {
 	if e.positionByKey == nil {
 		e.positionByKey = make(map[string]int, len(e.elements))
 		for i, part := range slices.Backward(e.elements) {

@@ -12,7 +12,7 @@ func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 		"abcdefghijkl": false, "abcXdefghijklY": false, "bcdfghijk": false,
 		"lkjihgfedcba": true, "UVWXYZabc": true,
 	} {
-		e := previouslyCompiledItems[string]{keyOf: func(s *string) string { return *s }}
+		e := previousItems[string]{keyOf: func(s *string) string { return *s }}
 		for _, c := range before {
 			part := string(c)
 			e.elements = append(e.elements, &part)

@@ -50,10 +50,9 @@ func ForEachWireField(raw []byte, f func(SerializedProtoField)) error {
 // message.
 type serializedProtoSplitter struct{ selectedFields, remainingFields []byte }
 
-// partitionByFieldNumber separates the fields of raw that have the given
-// numbers from the rest, preserving their order. The results are valid until
-// the next call.
-func (c *serializedProtoSplitter) partitionByFieldNumber(
+// partition separates the fields of raw that have the given numbers from the
+// rest, preserving their order. The results are valid until the next call.
+func (c *serializedProtoSplitter) partition(
 	raw []byte, numbers []protowire.Number,
 ) (selected, rest []byte, err error) {
 	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]

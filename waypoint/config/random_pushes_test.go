@@ -30,7 +30,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 		all := generateMeshResources(t, 9)
 		in := Resources{}
 		check, c := NewResourceValidator(), New(fakeOptions())
-		c.disableFallbackToOldConfig = true
+		c.noFallback = true
 		var trail []string
 		shared := map[string][]byte{}
 		older := map[*compiled.Config]string{}
@@ -38,7 +38,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			if push > 0 {
 				trail = append(trail, applyRandomChange(t, all, r))
 			}
-			changes := ChangedResourceNames{}
+			changes := Changes{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
 				want, set := all.ByType(typeURL, true), in.ByType(typeURL, true)
 				for _, name := range slices.Sorted(maps.Keys(want)) {

@@ -16,20 +16,20 @@ type routingLoopDetector struct {
 	// clustersToInternalListeners holds the clusters whose endpoint is a
 	// chain-selecting internal listener. Only these can be on a cycle.
 	clustersToInternalListeners map[string]*compiled.Cluster
-	// failClosedClustersByName holds the fail-closed replacements for the
-	// clusters on a cycle.
-	failClosedClustersByName map[string]*compiled.Cluster
+	// failClosed holds the fail-closed replacements for the clusters on a
+	// cycle.
+	failClosed map[string]*compiled.Cluster
 }
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
 
 // breakRoutingCycles replaces each cluster of p that is on a routing cycle with
 // a version that fails closed.
-func (g *configCompilation) breakRoutingCycles(p *compiled.Config) {
-	if !maps.Equal(g.internalListenerClusters, g.internalListenerLoops.clustersToInternalListeners) {
+func (g *compilation) breakRoutingCycles(p *compiled.Config) {
+	if !maps.Equal(g.internalClusters, g.loops.clustersToInternalListeners) {
 		g.findRoutingCycles(p)
 	}
-	for name, c := range g.internalListenerLoops.failClosedClustersByName {
+	for name, c := range g.loops.failClosed {
 		// Otherwise the map may be shared with the previous Config, which
 		// requests are reading.
 		if p.Clusters[name] != c {
@@ -38,10 +38,10 @@ func (g *configCompilation) breakRoutingCycles(p *compiled.Config) {
 	}
 }
 
-func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
-	for name := range g.internalListenerLoops.failClosedClustersByName {
+func (g *compilation) findRoutingCycles(p *compiled.Config) {
+	for name := range g.loops.failClosed {
 		if c := g.clusters[name]; c != nil { // it may no longer be on a cycle
-			p.Clusters[name] = c.clusterWithEndpoints
+			p.Clusters[name] = c.cluster
 			g.changedClusterNames = append(g.changedClusterNames, name)
 		}
 	}
@@ -49,20 +49,20 @@ func (g *configCompilation) findRoutingCycles(p *compiled.Config) {
 	for _, ls := range g.listeners {
 		for _, ch := range ls.chains {
 			for _, name := range ch.clusterNames {
-				if c := g.internalListenerClusters[name]; c != nil && ls.internalListener != nil {
+				if c := g.internalClusters[name]; c != nil && ls.internalListener != nil {
 					successors[ls.internalListener] = append(successors[ls.internalListener], c.InternalListener)
 				}
 			}
 		}
 	}
-	g.internalListenerLoops = routingLoopDetector{
-		maps.Clone(g.internalListenerClusters), map[string]*compiled.Cluster{},
+	g.loops = routingLoopDetector{
+		maps.Clone(g.internalClusters), map[string]*compiled.Cluster{},
 	}
-	for name, c := range g.internalListenerClusters {
+	for name, c := range g.internalClusters {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c
 			failed.InternalListener, failed.ConfigErr = nil, errors.Join(c.ConfigErr, errRoutingLoop)
-			g.internalListenerLoops.failClosedClustersByName[name] = &failed
+			g.loops.failClosed[name] = &failed
 			g.changedClusterNames = append(g.changedClusterNames, name)
 		}
 	}

@@ -10,22 +10,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A UnsupportedConfigReport lists the settings in a set of xDS resources that
-// are unsupported or were not applied. It is immutable.
-type UnsupportedConfigReport struct {
-	// FieldCountBySupportLevel is the number of fields that are set, by support
-	// class.
-	FieldCountBySupportLevel fieldCountBySupportLevel
+// A Report lists the settings in a set of xDS resources that are unsupported or
+// were not applied. It is immutable.
+type Report struct {
+	// FieldCounts is the number of fields that are set, by support class.
+	FieldCounts fieldCounts
 	// UnsupportedFields lists the fields that are set but not supported. They
 	// are sorted by class, most severe first, and then by path.
 	UnsupportedFields []UnsupportedField
 	// FailClosedResources lists the parts that fail closed.
 	FailClosedResources []FailClosedResource
-	// UnappliedResources lists the parts whose newest version is not fully
-	// active, including those that fail closed.
-	UnappliedResources []UnappliedResource
+	// Unapplied lists the parts whose newest version is not fully active,
+	// including those that fail closed.
+	Unapplied []UnappliedResource
 	// Notes lists harmless omissions and substitutions, by resource.
-	Notes []IgnoredSettingWarning
+	Notes []Warning
 }
 
 // An UnsupportedField describes an xDS field that is set in the configuration
@@ -54,9 +53,9 @@ type FailClosedResource struct {
 type UnappliedResource struct {
 	Resource string // formatted as in [FailClosedResource]
 	Reason   string
-	// ServesLastGoodVersion is true if the last good version serves instead.
-	// Otherwise the part fails closed.
-	ServesLastGoodVersion bool
+	// ServesLastGood is true if the last good version serves instead. Otherwise
+	// the part fails closed.
+	ServesLastGood bool
 	// ShouldReportToIstiod is true if the failure should be reported to istiod,
 	// because Envoy would also reject the part or because an earlier version of
 	// it worked.
@@ -65,18 +64,18 @@ type UnappliedResource struct {
 	TypeURL, Name string
 }
 
-// An IgnoredSettingWarning is an informational message in the compiler's
-// [UnsupportedConfigReport]. It states that the proxy ignores a setting of an
-// xDS resource, or uses a similar setting instead, and that this is harmless.
-type IgnoredSettingWarning struct {
-	ResourceKindAndName string `json:"resource"`
-	Text                string `json:"text"`
+// An Warning is an informational message in the compiler's [Report]. It states
+// that the proxy ignores a setting of an xDS resource, or uses a similar
+// setting instead, and that this is harmless.
+type Warning struct {
+	Resource string `json:"resource"`
+	Text     string `json:"text"`
 }
 
 // SkippedPlugin reports whether w is about a plugin that does not run. It
 // returns the text of w, which for such a plugin omits its place in the filter
 // chain.
-func (w IgnoredSettingWarning) SkippedPlugin() (text string, ok bool) {
+func (w Warning) SkippedPlugin() (text string, ok bool) {
 	if !strings.Contains(w.Text, filter.SkippedPlugin) {
 		return w.Text, false
 	}
@@ -85,7 +84,7 @@ func (w IgnoredSettingWarning) SkippedPlugin() (text string, ok bool) {
 
 // An UnsupportedFieldOccurrence is one use of an unsupported xDS field,
 // together with the resource and filter chain that set it.
-// [UnsupportedConfigReport.UnsupportedFields] aggregates these by field.
+// [Report.UnsupportedFields] aggregates these by field.
 type UnsupportedFieldOccurrence struct {
 	UnsupportedField
 	// TypeURL and Name identify the xDS resource. Part names the filter chain
@@ -93,15 +92,15 @@ type UnsupportedFieldOccurrence struct {
 	TypeURL, Name, FilterChainName string
 }
 
-// A configCompileStatus is the outcome of compiling one listener, filter chain,
+// A compileStatus is the outcome of compiling one listener, filter chain,
 // cluster or endpoint. It holds the errors, the informational messages, and the
 // counts of the xDS fields that are set. The report of unsupported
 // configuration is built from these values.
-type configCompileStatus struct {
+type compileStatus struct {
 	resourceKind, resourceName       string // resource kind, such as "Cluster", and name
 	subresourceKind, subresourceName string // set for a "filter chain" or an "endpoint"
 
-	xdsFieldStats    []*xdsFieldSupportStats
+	xdsFieldStats    []*fieldStats
 	reportNotes      []string
 	configErr        error // the whole part fails closed
 	invalidRoutesErr error // some of its routes fail closed
@@ -109,25 +108,25 @@ type configCompileStatus struct {
 	shouldNACK       bool  // report the failure to istiod
 }
 
-func (s configCompileStatus) String() string {
+func (s compileStatus) String() string {
 	if s.subresourceKind == "" {
 		return s.resourceKind + " " + s.resourceName
 	}
 	return s.resourceKind + " " + s.resourceName + ", " + s.subresourceKind + " " + s.subresourceName
 }
 
-func (s configCompileStatus) typeURL() string {
+func (s compileStatus) typeURL() string {
 	if s.resourceKind == "Listener" {
 		return TypeListener
 	}
 	return TypeCluster
 }
 
-// hasErrorsOrWarnings reports whether the listener, filter chain, cluster or
-// endpoint is not active, or is not applied exactly as configured.
-func (s configCompileStatus) hasErrorsOrWarnings() bool {
+// hasIssues reports whether the listener, filter chain, cluster or endpoint is
+// not active, or is not applied exactly as configured.
+func (s compileStatus) hasIssues() bool {
 	return s.configErr != nil || s.invalidRoutesErr != nil || s.newestVersionErr != nil || len(s.reportNotes) > 0 ||
-		slices.ContainsFunc(s.xdsFieldStats, func(t *xdsFieldSupportStats) bool {
+		slices.ContainsFunc(s.xdsFieldStats, func(t *fieldStats) bool {
 			return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldOccurrences) bool {
 				return f.SupportLevel == xdsfields.IgnoredAndReported || f.SupportLevel == xdsfields.FailClosed
 			})
@@ -139,56 +138,56 @@ func (s configCompileStatus) hasErrorsOrWarnings() bool {
 // informational messages. The order is deterministic. If onlyFaulty is true,
 // clusters and filter chains that were applied exactly as configured are
 // skipped.
-func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(configCompileStatus)) {
-	for _, name := range slices.Sorted(maps.Keys(c.internalListenerLoops.failClosedClustersByName)) {
-		visit(configCompileStatus{
+func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(compileStatus)) {
+	for _, name := range slices.Sorted(maps.Keys(c.loops.failClosed)) {
+		visit(compileStatus{
 			resourceKind: "Cluster", resourceName: name,
-			configErr: c.internalListenerLoops.failClosedClustersByName[name].ConfigErr,
+			configErr: c.loops.failClosed[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
 	forwarded := map[string]bool{}
-	for _, t := range c.previousInternalListeners {
+	for _, t := range c.prevListeners {
 		if t.tunnelingListener != nil {
 			forwarded[t.tunnelingListener.upstreamCluster.name] = true
 		}
 	}
 	clusters := maps.Keys(c.clusters)
 	if onlyFaulty {
-		clusters = maps.Keys(c.clustersWithIssuesToReport)
+		clusters = maps.Keys(c.clustersWithIssues)
 	}
 	for _, name := range slices.Sorted(clusters) {
-		c.clusters[name].visitErrorsAndWarnings(name, forwarded[name], visit)
+		c.clusters[name].visitIssues(name, forwarded[name], visit)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
-		c.listeners[name].visitErrorsAndWarnings(name, onlyFaulty, visit)
+		c.listeners[name].visitIssues(name, onlyFaulty, visit)
 	}
 }
 
 func (c *compiledCluster) hasProblems() (found bool) {
-	c.visitErrorsAndWarnings("", false, func(s configCompileStatus) { found = found || s.hasErrorsOrWarnings() })
+	c.visitIssues("", false, func(s compileStatus) { found = found || s.hasIssues() })
 	return found
 }
 
-func (c *compiledCluster) visitErrorsAndWarnings(name string, forwarded bool, visit func(configCompileStatus)) {
-	s := configCompileStatus{
-		resourceKind: "Cluster", resourceName: name, xdsFieldStats: c.settingsWithoutEndpoints.xdsFieldStats,
-		reportNotes: c.settingsWithoutEndpoints.reportNotes,
-		configErr:   c.clusterWithEndpoints.ConfigErr,
+func (c *compiledCluster) visitIssues(name string, forwarded bool, visit func(compileStatus)) {
+	s := compileStatus{
+		resourceKind: "Cluster", resourceName: name, xdsFieldStats: c.settings.xdsFieldStats,
+		reportNotes: c.settings.reportNotes,
+		configErr:   c.cluster.ConfigErr,
 	}
-	if c.settingsWithoutEndpoints.fallbackToOlderVersion != nil {
-		s.newestVersionErr = c.settingsWithoutEndpoints.fallbackToOlderVersion.newestVersionErr
+	if c.settings.fallback != nil {
+		s.newestVersionErr = c.settings.fallback.newestVersionErr
 	}
 	visit(s)
-	if c.edsFieldSupportStats != nil {
-		visit(configCompileStatus{
-			resourceKind: "ClusterLoadAssignment", resourceName: c.settingsWithoutEndpoints.edsName,
-			xdsFieldStats: []*xdsFieldSupportStats{c.edsFieldSupportStats},
+	if c.edsStats != nil {
+		visit(compileStatus{
+			resourceKind: "ClusterLoadAssignment", resourceName: c.settings.edsName,
+			xdsFieldStats: []*fieldStats{c.edsStats},
 		})
 	}
-	for _, ep := range c.clusterWithEndpoints.Endpoints {
+	for _, ep := range c.cluster.Endpoints {
 		if ep.ConfigErr != nil && !forwarded {
-			visit(configCompileStatus{
+			visit(compileStatus{
 				resourceKind: "Cluster", resourceName: name, subresourceKind: "endpoint",
 				subresourceName: ep.DisplayName,
 				configErr:       ep.ConfigErr,
@@ -197,9 +196,9 @@ func (c *compiledCluster) visitErrorsAndWarnings(name string, forwarded bool, vi
 	}
 }
 
-func (l *compiledListener) visitErrorsAndWarnings(name string, onlyFaulty bool, visit func(configCompileStatus)) {
-	s := configCompileStatus{
-		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.fieldSupportStats, reportNotes: l.configWarnings,
+func (l *compiledListener) visitIssues(name string, onlyFaulty bool, visit func(compileStatus)) {
+	s := compileStatus{
+		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.stats, reportNotes: l.configWarnings,
 		configErr:  l.configErr(),
 		shouldNACK: l.wasPreviouslyValid,
 	}
@@ -216,8 +215,8 @@ func (l *compiledListener) visitErrorsAndWarnings(name string, onlyFaulty bool, 
 	}
 }
 
-func (ch *compiledFilterChain) status(listener string) configCompileStatus {
-	s := configCompileStatus{
+func (ch *compiledChain) status(listener string) compileStatus {
+	s := compileStatus{
 		resourceKind: "Listener", resourceName: listener, subresourceKind: "filter chain", subresourceName: ch.name,
 		xdsFieldStats: ch.xdsFieldStats, reportNotes: ch.reportNotes,
 		configErr: ch.runtimeChain.ConfigErr, invalidRoutesErr: ch.routeErr,
@@ -236,7 +235,7 @@ func (ch *compiledFilterChain) status(listener string) configCompileStatus {
 // Report returns the report of unsupported and unapplied settings for the last
 // compilation. The first call after a compilation examines the whole
 // configuration, and the result is cached.
-func (c *Compiler) Report() *UnsupportedConfigReport {
+func (c *Compiler) Report() *Report {
 	if c.fullReport == nil {
 		c.fullReport = c.buildReport(false)
 	}
@@ -248,10 +247,10 @@ func (c *Compiler) Report() *UnsupportedConfigReport {
 // the unsupported fields that have no effect. Its cost is proportional to the
 // number of problems rather than the size of the configuration, so it can be
 // called after every push.
-func (c *Compiler) ReportConfigProblems() *UnsupportedConfigReport {
+func (c *Compiler) ReportConfigProblems() *Report {
 	if c.problemsOnlyReport == nil {
 		c.problemsOnlyReport = c.buildReport(true)
-		c.problemsOnlyReport.FieldCountBySupportLevel = fieldCountBySupportLevel{}
+		c.problemsOnlyReport.FieldCounts = fieldCounts{}
 		c.problemsOnlyReport.UnsupportedFields = slices.DeleteFunc(c.problemsOnlyReport.UnsupportedFields,
 			func(e UnsupportedField) bool {
 				return e.Class == xdsfields.IgnoredWithoutEffect
@@ -260,22 +259,22 @@ func (c *Compiler) ReportConfigProblems() *UnsupportedConfigReport {
 	return c.problemsOnlyReport
 }
 
-func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
-	r := &UnsupportedConfigReport{}
-	entries := map[*xdsfields.FieldSupportRule]*UnsupportedField{}
-	c.forEachCompileStatus(onlyFaulty, func(s configCompileStatus) {
+func (c *Compiler) buildReport(onlyFaulty bool) *Report {
+	r := &Report{}
+	entries := map[*xdsfields.Rule]*UnsupportedField{}
+	c.forEachCompileStatus(onlyFaulty, func(s compileStatus) {
 		for _, t := range s.xdsFieldStats {
-			for class, n := range t.fieldCountBySupportLevel {
-				r.FieldCountBySupportLevel[class] += n
+			for class, n := range t.fieldCounts {
+				r.FieldCounts[class] += n
 			}
 			for _, f := range t.unsupportedFields {
-				e := entries[f.FieldSupportRule]
+				e := entries[f.Rule]
 				if e == nil {
 					e = &UnsupportedField{
 						Path: f.Path, Class: f.SupportLevel, Reason: f.Reason, Resource: s.String(),
 						ExampleValue: f.exampleValue,
 					}
-					entries[f.FieldSupportRule] = e
+					entries[f.Rule] = e
 				}
 				e.Count += f.count
 			}
@@ -285,15 +284,15 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 		}
 		for i, reason := range [...]error{s.configErr, s.invalidRoutesErr, s.newestVersionErr} {
 			if reason != nil {
-				r.UnappliedResources = append(r.UnappliedResources, UnappliedResource{
-					Resource: s.String(), Reason: reason.Error(), ServesLastGoodVersion: i == 2,
+				r.Unapplied = append(r.Unapplied, UnappliedResource{
+					Resource: s.String(), Reason: reason.Error(), ServesLastGood: i == 2,
 					ShouldReportToIstiod: s.shouldNACK,
 					TypeURL:              s.typeURL(), Name: s.resourceName,
 				})
 			}
 		}
 		for _, n := range s.reportNotes {
-			r.Notes = append(r.Notes, IgnoredSettingWarning{s.String(), n})
+			r.Notes = append(r.Notes, Warning{s.String(), n})
 		}
 	})
 	for _, e := range entries {
@@ -308,7 +307,7 @@ func (c *Compiler) buildReport(onlyFaulty bool) *UnsupportedConfigReport {
 // UnsupportedFieldFindings returns the unsupported xDS fields of the last
 // compilation, separately for each resource and filter chain.
 func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldOccurrence) {
-	c.forEachCompileStatus(false, func(s configCompileStatus) {
+	c.forEachCompileStatus(false, func(s compileStatus) {
 		for _, f := range mergeXDSFieldStats(s.xdsFieldStats).unsupportedFields {
 			out = append(out, UnsupportedFieldOccurrence{
 				UnsupportedField: UnsupportedField{

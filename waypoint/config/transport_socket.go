@@ -21,13 +21,13 @@ import (
 
 // A transportSocket is a compiled upstream transport socket.
 type transportSocket struct {
-	// tlsAndProxyProtocolLayers lists the socket's layers in wire order. A
-	// PROXY header is sent in plaintext before TLS starts.
-	tlsAndProxyProtocolLayers []compiled.Hop
-	// passthroughMetadataNamespaces lists the endpoint metadata namespaces that
-	// are passed to an internal listener.
-	passthroughMetadataNamespaces []string
-	secrets                       []SecretRef
+	// layers lists the socket's layers in wire order. A PROXY header is sent in
+	// plaintext before TLS starts.
+	layers []compiled.Hop
+	// passthrough lists the endpoint metadata namespaces that are passed to an
+	// internal listener.
+	passthrough []string
+	secrets     []SecretRef
 	// configErr, if non-nil, is the reason why the socket must not be used.
 	configErr error
 }
@@ -36,20 +36,20 @@ type transportSocket struct {
 // socket's passthrough_metadata. An internal listener can read an endpoint's
 // metadata only in the listed namespaces.
 func (t *transportSocket) isInPassthroughMetadata(namespace string) bool {
-	return slices.Contains(t.passthroughMetadataNamespaces, namespace)
+	return slices.Contains(t.passthrough, namespace)
 }
 
 // sendsProxyProtocolHeader reports whether the socket sends a PROXY protocol
 // header.
 func (t *transportSocket) sendsProxyProtocolHeader() bool {
-	return slices.ContainsFunc(t.tlsAndProxyProtocolLayers, func(h compiled.Hop) bool {
+	return slices.ContainsFunc(t.layers, func(h compiled.Hop) bool {
 		return h.ProxyProtocol != compiled.NoProxyProtocol
 	})
 }
 
-// compileTransportSocket compiles the upstream transport socket ts. A nil ts
-// means plaintext.
-func (d *protoAnyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
+// compileSocket compiles the upstream transport socket ts. A nil ts means
+// plaintext.
+func (d *anyDecoder) compileSocket(ts *corev3.TransportSocket) *transportSocket {
 	t := &transportSocket{}
 	if ts == nil {
 		return t
@@ -71,17 +71,17 @@ func (d *protoAnyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *tr
 	switch m := e.Message.(type) {
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
-		t.tlsAndProxyProtocolLayers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
+		t.layers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
 		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.compileInternalUpstream(m)
 	case *proxyv3.ProxyProtocolUpstreamTransport:
-		inner := d.compileTransportSocket(m.GetTransportSocket())
+		inner := d.compileSocket(m.GetTransportSocket())
 		v := compiled.ProxyV1
 		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
 			v = compiled.ProxyV2
 		}
-		inner.tlsAndProxyProtocolLayers = append([]compiled.Hop{{ProxyProtocol: v}}, inner.tlsAndProxyProtocolLayers...)
+		inner.layers = append([]compiled.Hop{{ProxyProtocol: v}}, inner.layers...)
 		return inner
 	default:
 		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
@@ -92,7 +92,7 @@ func (d *protoAnyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *tr
 // compileDownstreamTLS compiles a filter chain's transport socket, and returns
 // its TLS context and the secrets that it needs. The context is nil for
 // plaintext.
-func (d *protoAnyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
+func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
 	if ts == nil {
 		return nil, nil, nil
 	}
@@ -109,12 +109,12 @@ func (d *protoAnyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*com
 	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.TypeName)
 }
 
-func (d *protoAnyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
-	t := d.compileTransportSocket(m.GetTransportSocket())
+func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
+	t := d.compileSocket(m.GetTransportSocket())
 	for _, p := range m.GetPassthroughMetadata() {
 		switch p.GetKind().GetKind().(type) {
 		case *metadatav3.MetadataKind_Host_:
-			t.passthroughMetadataNamespaces = append(t.passthroughMetadataNamespaces, p.GetName())
+			t.passthrough = append(t.passthrough, p.GetName())
 		case *metadatav3.MetadataKind_Cluster_:
 			// Only baggage reads cluster metadata across an internal
 			// connection, and gowaypoint identifies peers without it.
@@ -173,10 +173,10 @@ const socketMatchNamespace = "envoy.transport_socket_match"
 
 // socketForEndpoint returns the first transport socket whose criteria all match
 // the metadata of ep, or the cluster's default socket if none does.
-func (b *compiledClusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+func (b *clusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
 	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:
-	for _, m := range b.transportSocketMatches {
+	for _, m := range b.socketMatches {
 		for k, want := range m.criteria {
 			if have[k] == nil || have[k].GetStringValue() != want {
 				continue next
@@ -184,5 +184,5 @@ next:
 		}
 		return m.transportSocket
 	}
-	return b.defaultTransportSocket
+	return b.defaultSocket
 }

@@ -19,7 +19,7 @@ import (
 
 // isTunnelForwarder reports whether l, whose only chain is c, is an internal
 // listener that forwards every connection as a CONNECT request.
-func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *protoAnyDecoder) bool {
+func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *anyDecoder) bool {
 	if l.GetInternalListener() == nil || l.GetFilterChainMatcher() != nil || l.GetDefaultFilterChain() != nil {
 		return false
 	}
@@ -35,9 +35,9 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *pro
 // compileTunnelingListener compiles an internal listener that sends each
 // connection into a CONNECT tunnel, such as connect_originate. The listener's
 // upstream cluster is looked up later, by
-// [configCompilation.resolveTunnelingListener]. baggage is the value of the
-// baggage header that describes this proxy, for filters that send it upstream.
-func (d *protoAnyDecoder) compileTunnelingListener(
+// [compilation.resolveTunnelingListener]. baggage is the value of the baggage
+// header that describes this proxy, for filters that send it upstream.
+func (d *anyDecoder) compileTunnelingListener(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelingListener {
 	p := &tunnelingListener{listenerName: l.GetName()}
@@ -117,7 +117,7 @@ func (p *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) er
 		share := v.GetSharedWithUpstream().Number()
 		p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{
 			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
-			sharedWithAllUpstreamHops: share == 2,
+			transitive: share == 2,
 		})
 	}
 	return nil
@@ -133,7 +133,7 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 	}
 	p.upstreamCluster.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
-	p.usePOSTInsteadOfCONNECT, p.readsPeerHeadersFromResponse = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	p.usePOST, p.readsPeerHeaders = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
 	if p.authorityHeaderTemplate, err = parseFormatString(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)
@@ -151,14 +151,14 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 
 // classifyInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
-// the results in g.internalListenersByName.
-func (g *configCompilation) classifyInternalListeners() {
+// the results in g.internalListeners.
+func (g *compilation) classifyInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
 		case ls.internalListener != nil:
-			g.internalListenersByName[name] = resolvedInternalListener{listenerWithFilterChains: ls.internalListener}
-		case ls.unresolvedTunnelListener != nil:
-			g.internalListenersByName[name] = resolvedInternalListener{
+			g.internalListeners[name] = resolvedInternalListener{listenerWithFilterChains: ls.internalListener}
+		case ls.tunnel != nil:
+			g.internalListeners[name] = resolvedInternalListener{
 				tunnelingListener: g.resolveTunnelingListener(name, nil),
 			}
 		}
@@ -170,7 +170,7 @@ func (g *configCompilation) classifyInternalListeners() {
 // cluster leads to another such listener, the function recurses. visiting lists
 // the listeners on the current path, to detect loops. If nothing has changed
 // since the previous compilation, the same pointer is returned.
-func (g *configCompilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
+func (g *compilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
 		return &tunnelingListener{
@@ -179,23 +179,23 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 		}
 	}
 	ls := g.listeners[name]
-	if ls == nil || ls.unresolvedTunnelListener == nil {
+	if ls == nil || ls.tunnel == nil {
 		return &tunnelingListener{
 			listenerName: name,
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
 		}
 	}
-	if t, ok := g.internalListenersByName[name]; ok {
+	if t, ok := g.internalListeners[name]; ok {
 		return t.tunnelingListener
 	}
-	p := *ls.unresolvedTunnelListener
+	p := *ls.tunnel
 	if p.err == nil {
 		p.err = g.resolveConnectTunnelCluster(&p, append(visiting, name))
 	}
 	if last := ls.tunnelingListener; last == nil ||
 		last.upstreamCluster.clusterSettings != p.upstreamCluster.clusterSettings ||
-		last.upstreamCluster.targetInternalListener != p.upstreamCluster.targetInternalListener ||
-		!equalBytes(last.upstreamCluster.serializedLoadAssignment, p.upstreamCluster.serializedLoadAssignment) ||
+		last.upstreamCluster.listener != p.upstreamCluster.listener ||
+		!equalBytes(last.upstreamCluster.rawAssignment, p.upstreamCluster.rawAssignment) ||
 		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
 		ls.tunnelingListener = &p
 	}
@@ -205,18 +205,18 @@ func (g *configCompilation) resolveTunnelingListener(name string, visiting []str
 // resolveConnectTunnelCluster looks up the upstream cluster of p, an internal
 // listener that opens CONNECT tunnels. It stores the cluster's endpoint in p.
 // The endpoint is either a socket address or another such listener.
-func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
+func (g *compilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
 	to := &p.upstreamCluster
 	res, ok := g.resources.Clusters[to.name]
 	if !ok {
 		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
 	}
-	b := g.updateCachedClusterSettings(to.name, res).settingsWithoutEndpoints
+	b := g.updateCachedClusterSettings(to.name, res).settings
 	to.clusterSettings = b
 	cla := b.inlineAssignment
 	if b.edsName != "" {
 		e, ok := g.resources.Endpoints[b.edsName]
-		if to.serializedLoadAssignment = e.Serialized; !ok {
+		if to.rawAssignment = e.Serialized; !ok {
 			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
 		}
 		var err error
@@ -228,7 +228,7 @@ func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, vi
 		return fmt.Errorf("cluster %q: %w", to.name, b.clusterTemplate.ConfigErr)
 	}
 	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
-		to.transportSocket = b.defaultTransportSocket
+		to.transportSocket = b.defaultSocket
 		return nil
 	}
 	lb, err := singleEndpointOf(cla)
@@ -239,7 +239,7 @@ func (g *configCompilation) resolveConnectTunnelCluster(p *tunnelingListener, vi
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.targetInternalListener, to.internalEndpointMetadata = g.resolveTunnelingListener(next, visiting),
+		to.listener, to.internalEndpointMetadata = g.resolveTunnelingListener(next, visiting),
 			lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {

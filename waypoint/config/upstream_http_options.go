@@ -31,7 +31,7 @@ const maxResponseHeadersKiB = 8192
 // compileUpstreamHTTP compiles the HTTP protocol options of c into out. It
 // reads the HttpProtocolOptions extension if present, and otherwise the
 // deprecated Cluster fields that the extension replaced.
-func (d *protoAnyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
+func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
 	out.IdleTimeout = defaultUpstreamIdleTimeout
 	for key := range c.GetTypedExtensionProtocolOptions() {
 		if key != httpOptionsKey {

@@ -34,8 +34,8 @@ const modulePath = "github.com/gowaypoint/gowaypoint/"
 // type-checked, so a getter of the same name on another message does not count.
 func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 	l := getPackageIndex(t)
-	for _, path := range slices.Sorted(maps.Keys(xdsfields.LoadFieldSupportTable().Rules)) {
-		r := xdsfields.LoadFieldSupportTable().Rules[path]
+	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
+		r := xdsfields.Load().Rules[path]
 		if r.SupportLevel != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
 			continue
 		}

@@ -20,39 +20,38 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// fieldCountBySupportLevel counts xDS fields by how the proxy treats them (see
+// fieldCounts counts xDS fields by how the proxy treats them (see
 // [xdsfields.SupportLevel]), for example as supported or as a reason to fail
 // closed.
-type fieldCountBySupportLevel [xdsfields.FailClosed + 1]int
+type fieldCounts [xdsfields.FailClosed + 1]int
 
 // An xdsFieldCounter counts the fields that are set in xDS messages, by whether
 // the proxy supports them. It caches each field's entry from the field support
 // table, fields.txt. It is not safe for concurrent use.
 type xdsFieldCounter struct {
-	fieldSupportTable *xdsfields.FieldSupportTable
+	fieldSupportTable *xdsfields.Table
 	// rulesByField and rulesByPath cache the rules looked up so far, including
 	// the rules generated for fields that fields.txt does not list.
-	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule
-	rulesByPath  map[string]*xdsfields.FieldSupportRule
+	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
+	rulesByPath  map[string]*xdsfields.Rule
 	// internedStats interns the results that have no unsupported fields, by
 	// their counts.
-	internedStats map[fieldCountBySupportLevel]*xdsFieldSupportStats
+	internedStats map[fieldCounts]*fieldStats
 }
 
 func newFieldCounter() *xdsFieldCounter {
 	return &xdsFieldCounter{
-		fieldSupportTable: xdsfields.LoadFieldSupportTable(),
-		rulesByField:      map[protoreflect.FieldDescriptor]*xdsfields.FieldSupportRule{},
-		rulesByPath:       map[string]*xdsfields.FieldSupportRule{},
-		internedStats:     map[fieldCountBySupportLevel]*xdsFieldSupportStats{},
+		fieldSupportTable: xdsfields.Load(),
+		rulesByField:      map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
+		rulesByPath:       map[string]*xdsfields.Rule{},
+		internedStats:     map[fieldCounts]*fieldStats{},
 	}
 }
 
-// An xdsFieldSupportStats summarizes which xDS fields are set in one listener,
-// filter chain, cluster or endpoint, and lists the unsupported ones. It is
-// immutable.
-type xdsFieldSupportStats struct {
-	fieldCountBySupportLevel fieldCountBySupportLevel
+// An fieldStats summarizes which xDS fields are set in one listener, filter
+// chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
+type fieldStats struct {
+	fieldCounts fieldCounts
 	// unsupportedFields lists the fields that are set but not supported.
 	unsupportedFields []unsupportedFieldOccurrences
 }
@@ -60,21 +59,21 @@ type xdsFieldSupportStats struct {
 // An unsupportedFieldOccurrences records how often an unsupported xDS field is
 // set, and one example of its values.
 type unsupportedFieldOccurrences struct {
-	*xdsfields.FieldSupportRule
+	*xdsfields.Rule
 	count        int
 	exampleValue string
 }
 
-// checkForFieldsUnsafeToIgnore returns an error if the configuration sets an
-// unsupported xDS field that is unsafe to ignore. ts records which fields are
-// set. The error lists all such fields, except those for which other code, such
-// as the route compiler, already fails closed.
-func checkForFieldsUnsafeToIgnore(ts ...*xdsFieldSupportStats) error {
+// checkUnsafeFields returns an error if the configuration sets an unsupported
+// xDS field that is unsafe to ignore. ts records which fields are set. The
+// error lists all such fields, except those for which other code, such as the
+// route compiler, already fails closed.
+func checkUnsafeFields(ts ...*fieldStats) error {
 	var errs []error
 	for _, t := range ts {
 		first := len(errs)
 		for _, f := range t.unsupportedFields {
-			if f.SupportLevel == xdsfields.FailClosed && !f.IsFailClosedByCompiler {
+			if f.SupportLevel == xdsfields.FailClosed && !f.CompilerFailsClosed {
 				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Reason))
 			}
 		}
@@ -85,19 +84,19 @@ func checkForFieldsUnsafeToIgnore(ts ...*xdsFieldSupportStats) error {
 
 // mergeXDSFieldStats adds up the xDS field counts in ts and merges their lists
 // of unsupported fields.
-func mergeXDSFieldStats(ts []*xdsFieldSupportStats) *xdsFieldSupportStats {
-	out := &xdsFieldSupportStats{}
-	found := map[*xdsfields.FieldSupportRule]int{}
+func mergeXDSFieldStats(ts []*fieldStats) *fieldStats {
+	out := &fieldStats{}
+	found := map[*xdsfields.Rule]int{}
 	for _, t := range ts {
-		for i, n := range t.fieldCountBySupportLevel {
-			out.fieldCountBySupportLevel[i] += n
+		for i, n := range t.fieldCounts {
+			out.fieldCounts[i] += n
 		}
 		for _, f := range t.unsupportedFields {
-			if i, ok := found[f.FieldSupportRule]; ok {
+			if i, ok := found[f.Rule]; ok {
 				out.unsupportedFields[i].count += f.count
 				continue
 			}
-			found[f.FieldSupportRule] = len(out.unsupportedFields)
+			found[f.Rule] = len(out.unsupportedFields)
 			out.unsupportedFields = append(out.unsupportedFields, f)
 		}
 	}
@@ -106,23 +105,23 @@ func mergeXDSFieldStats(ts []*xdsFieldSupportStats) *xdsFieldSupportStats {
 
 // countFields counts the xDS fields that are set in the messages ms, and lists
 // the unsupported ones. It reuses the Any messages that d has already decoded.
-func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *xdsFieldSupportStats {
+func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldStats {
 	w := xdsFieldWalker{
 		xdsFieldCounter: c, decoder: d,
-		unsupportedFields: map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences{},
+		unsupportedFields: map[*xdsfields.Rule]*unsupportedFieldOccurrences{},
 	}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
-	t := &xdsFieldSupportStats{fieldCountBySupportLevel: w.fieldsPerSupportLevel}
+	t := &fieldStats{fieldCounts: w.fieldsPerSupportLevel}
 	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
-		if shared := c.internedStats[t.fieldCountBySupportLevel]; shared != nil {
+		if shared := c.internedStats[t.fieldCounts]; shared != nil {
 			return shared
 		}
-		c.internedStats[t.fieldCountBySupportLevel] = t
+		c.internedStats[t.fieldCounts] = t
 		return t
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.FieldSupportRule) int {
+	for _, r := range slices.SortedFunc(maps.Keys(w.unsupportedFields), func(a, b *xdsfields.Rule) int {
 		return cmp.Compare(a.Path, b.Path)
 	}) {
 		t.unsupportedFields = append(t.unsupportedFields, *w.unsupportedFields[r])
@@ -135,19 +134,19 @@ func (c *xdsFieldCounter) countFields(d *protoAnyDecoder, ms ...proto.Message) *
 // call.
 type xdsFieldWalker struct {
 	*xdsFieldCounter
-	decoder               *protoAnyDecoder
-	fieldsPerSupportLevel fieldCountBySupportLevel
-	unsupportedFields     map[*xdsfields.FieldSupportRule]*unsupportedFieldOccurrences
+	decoder               *anyDecoder
+	fieldsPerSupportLevel fieldCounts
+	unsupportedFields     map[*xdsfields.Rule]*unsupportedFieldOccurrences
 }
 
-func (w *xdsFieldWalker) recordField(r *xdsfields.FieldSupportRule, example func() string) {
+func (w *xdsFieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 	w.fieldsPerSupportLevel[r.SupportLevel]++
 	if r.SupportLevel == xdsfields.Supported {
 		return
 	}
 	f := w.unsupportedFields[r]
 	if f == nil {
-		f = &unsupportedFieldOccurrences{FieldSupportRule: r, exampleValue: example()}
+		f = &unsupportedFieldOccurrences{Rule: r, exampleValue: example()}
 		w.unsupportedFields[r] = f
 	}
 	f.count++
@@ -155,7 +154,7 @@ func (w *xdsFieldWalker) recordField(r *xdsfields.FieldSupportRule, example func
 
 // lookUpFieldSupport returns the entry of the field support table, fields.txt,
 // that specifies how the proxy treats the xDS field fd.
-func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *xdsfields.FieldSupportRule {
+func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
 	r := c.rulesByField[fd]
 	if r == nil {
 		r = c.fieldSupportTable.RuleForField(fd)
@@ -168,7 +167,7 @@ func (c *xdsFieldCounter) lookUpFieldSupport(fd protoreflect.FieldDescriptor) *x
 // fields, for the field with the given path. If the field is not listed, it
 // returns a default entry. It is for fields that have no protobuf descriptor,
 // such as the keys of a TypedStruct.
-func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.FieldSupportRule {
+func (c *xdsFieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.Rule {
 	if r := c.fieldSupportTable.Rules[path]; r != nil {
 		return r
 	}
@@ -199,17 +198,17 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 	}
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		r := w.lookUpFieldSupport(fd)
-		if len(r.OverridesByFieldValue) > 0 {
+		if len(r.Overrides) > 0 {
 			value := formatScalar(fd, v)
 			if fd.IsList() {
-				value = selectRuleKeyForHeadersToAdd(m.Interface())
+				value = headersRuleKey(m.Interface())
 			}
-			if x := r.OverridesByFieldValue[value]; x != nil {
+			if x := r.Overrides[value]; x != nil {
 				r = x
 			}
 		}
 		w.recordField(r, func() string { return formatExampleValue(fd, v) })
-		if r.SupportLevel == xdsfields.Supported && !r.AppliesToNestedFields {
+		if r.SupportLevel == xdsfields.Supported && !r.Nested {
 			w.walkField(fd, v)
 		}
 		return true
@@ -241,7 +240,7 @@ func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protorefle
 // walkAny counts the fields of the extension in a. An extension whose type is
 // not linked in is counted once, under its type name.
 func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
-	if w.decoder.anysExcludedFromFieldCounts[a] {
+	if w.decoder.uncounted[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
@@ -272,11 +271,11 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 // does not support.
 const dynamicHeaderRuleKey = "(per connection)"
 
-// selectRuleKeyForHeadersToAdd returns "(per connection)" if m is a
-// tunneling_config that adds a header whose value could differ for each
-// connection. Otherwise it returns "". A non-empty result selects a separate
-// line for headers_to_add in fields.txt, the table of supported xDS fields.
-func selectRuleKeyForHeadersToAdd(m proto.Message) string {
+// headersRuleKey returns "(per connection)" if m is a tunneling_config that
+// adds a header whose value could differ for each connection. Otherwise it
+// returns "". A non-empty result selects a separate line for headers_to_add in
+// fields.txt, the table of supported xDS fields.
+func headersRuleKey(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {
 		return ""

@@ -23,24 +23,23 @@ type Resource struct {
 	// Serialized is the serialized message. It must not be modified. Two
 	// resources are equal if their bytes are equal.
 	Serialized []byte
-	// SerializedProtoFields replaces Serialized for a large message, and holds
-	// each of its serialized top-level fields. An unchanged field should share
-	// its memory with the previous version of the resource, so that it can be
-	// recognized without being read. The memory must not be modified once a
-	// ResourceValidator or Compiler has seen it. Compiled Configs do not refer
-	// to it.
-	SerializedProtoFields [][]byte
+	// Fields replaces Serialized for a large message, and holds each of its
+	// serialized top-level fields. An unchanged field should share its memory
+	// with the previous version of the resource, so that it can be recognized
+	// without being read. The memory must not be modified once a Validator or
+	// Compiler has seen it. Compiled Configs do not refer to it.
+	Fields [][]byte
 
-	lazyListener       *lazyDecodedListener // set by a ResourceValidator for a listener
-	lazyLoadAssignment *lazyLoadAssignment  // set by a ResourceValidator for a large assignment
+	lazyListener       *lazyDecodedListener // set by a Validator for a listener
+	lazyLoadAssignment *lazyLoadAssignment  // set by a Validator for a large assignment
 }
 
 // serializedChunks returns the resource's protobuf encoding as a list of byte
 // slices. Their concatenation is the whole message, and no protobuf field spans
 // two slices.
 func (r Resource) serializedChunks() [][]byte {
-	if r.SerializedProtoFields != nil {
-		return r.SerializedProtoFields
+	if r.Fields != nil {
+		return r.Fields
 	}
 	return [][]byte{r.Serialized}
 }
@@ -111,9 +110,9 @@ func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	return into, nil
 }
 
-// NewProtoForTypeURL returns an empty message of the given type, or nil if the
-// compiler does not handle that type.
-func NewProtoForTypeURL(typeURL string) proto.Message {
+// NewMessage returns an empty message of the given type, or nil if the compiler
+// does not handle that type.
+func NewMessage(typeURL string) proto.Message {
 	if new(Resources).ByType(typeURL, true) == nil {
 		return nil
 	}

@@ -32,7 +32,7 @@ func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDes
 // TestFieldTableNamesExistingFields verifies that every xDS field and enum
 // value in the field support table, fields.txt, exists in the protobuf API.
 func TestFieldTableNamesExistingFields(t *testing.T) {
-	tab := xdsfields.LoadFieldSupportTable()
+	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		if strings.HasPrefix(path, "struct:") {
 			continue // a TypedStruct has no descriptor
@@ -47,7 +47,7 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 			t.Errorf("%s: no such field", path)
 			continue
 		}
-		for value := range tab.Rules[path].OverridesByFieldValue {
+		for value := range tab.Rules[path].Overrides {
 			if fd.Kind() == protoreflect.EnumKind && fd.Enum().Values().ByName(protoreflect.Name(value)) == nil {
 				t.Errorf("%s = %s: no such value", path, value)
 			}
@@ -60,8 +60,8 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 // field contains. The fields of nested messages are classified individually
 // too.
 func TestFieldTableCoversReachableMessages(t *testing.T) {
-	tab := xdsfields.LoadFieldSupportTable()
-	for message := range tab.KnownProtoMessageTypes {
+	tab := xdsfields.Load()
+	for message := range tab.MessageTypes {
 		if strings.HasPrefix(message, "struct:") {
 			continue
 		}
@@ -72,7 +72,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 		for i := range d.Fields().Len() {
 			fd := d.Fields().Get(i)
 			r := tab.Rules[message+"."+string(fd.Name())]
-			if r == nil || r.SupportLevel != xdsfields.Supported || r.AppliesToNestedFields {
+			if r == nil || r.SupportLevel != xdsfields.Supported || r.Nested {
 				continue
 			}
 			below := fd.Message()
@@ -80,7 +80,7 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 				below = fd.MapValue().Message()
 			}
 			if below == nil || below.ParentFile().Package() == "google.protobuf" ||
-				tab.KnownProtoMessageTypes[string(below.FullName())] {
+				tab.MessageTypes[string(below.FullName())] {
 				continue
 			}
 			t.Errorf("%s is supported, but the table has no section [%s]", r.Path, below.FullName())
@@ -96,7 +96,7 @@ func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 		"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"),
 		"route": declaredIdentifiers(t, "../route"),
 	}
-	tab := xdsfields.LoadFieldSupportTable()
+	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		r := tab.Rules[path]
 		if r.SupportLevel != xdsfields.Supported {

@@ -41,19 +41,19 @@ func (n backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
 
 // LogApplicationResponse logs that the HTTP status of the request in c came
 // from the application and not from the proxy. It does nothing on a nil Log.
-func (l *Log) LogApplicationResponse(c *FailedRequestInfo) {
+func (l *Log) LogApplicationResponse(c *Failure) {
 	if l == nil {
 		return
 	}
-	r := c.TelemetryRecord
+	r := c.Record
 	l.Recent.Add(r)
-	kind := eventlog.EventGroupKey{
-		Cause: "application " + strconv.Itoa(r.ResponseCode), AffectedResourceOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
+	kind := eventlog.Key{
+		Cause: "application " + strconv.Itoa(r.ResponseCode), Subject: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain, Route: r.RouteName,
 	}
 	if example := l.eventLog.CountEvent(kind); example != nil {
 		c.Cause = failures.EndpointError
-		example.EnqueueEventForLogging(backendResponseLogEvent{newLogEntry(r, c.DiagnoseFailure())})
+		example.Enqueue(backendResponseLogEvent{newLogEntry(r, c.DiagnoseFailure())})
 	}
 }
 

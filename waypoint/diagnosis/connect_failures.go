@@ -13,7 +13,7 @@ import (
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be
 // established, and stores the more specific cause in f.
-func (c *FailedRequestInfo) diagnoseConnectFailure(f *failures.Failure) {
+func (c *Failure) diagnoseConnectFailure(f *failures.Failure) {
 	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
 	if !ok {
 		return
@@ -36,7 +36,7 @@ func (c *FailedRequestInfo) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	case errors.Is(c.Err, syscall.ECONNREFUSED) && !throughTunnel:
 		c.diagnoseClosedPort(f)
-	case connectErr.FailedDialOrHandshakeStep == "TLS" && withTLS:
+	case connectErr.Step == "TLS" && withTLS:
 		f.Cause = classifyTLSError(c.Err)
 		if verifyErr, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
 			f.Said = failures.Clean(verifyErr.Err.Error())
@@ -47,7 +47,7 @@ func (c *FailedRequestInfo) diagnoseConnectFailure(f *failures.Failure) {
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
-func (c *FailedRequestInfo) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
+func (c *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false
 	}
@@ -77,7 +77,7 @@ const maxEndpointsPerDiagnosis = 100
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
 // is probably wrong. Otherwise, the application is down.
-func (c *FailedRequestInfo) diagnoseClosedPort(f *failures.Failure) {
+func (c *Failure) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
 	if c.Host == nil || c.Cluster == nil {
 		return

@@ -19,18 +19,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// A FailedRequestInfo holds the facts known about a failed request or TCP
-// session. It is the input of a diagnosis.
-type FailedRequestInfo struct {
-	Cause           failures.Cause
-	TelemetryRecord *telemetry.Record
+// A Failure holds the facts known about a failed request or TCP session. It is
+// the input of a diagnosis.
+type Failure struct {
+	Cause  failures.Cause
+	Record *telemetry.Record
 	// LocalReplyStatus is the HTTP status of the proxy's local reply, or 0 if
 	// none was sent. A gRPC client receives a different status.
 	LocalReplyStatus int
-	// DetailMessage is a message from a filter, the client or the endpoint. If
-	// Err is set, its text is used instead.
-	DetailMessage string
-	Err           error
+	// Detail is a message from a filter, the client or the endpoint. If Err is
+	// set, its text is used instead.
+	Detail string
+	Err    error
 	// ExpiredTimeout and Setting are the value and name of the timeout that
 	// expired. For a circuit breaker, Setting is [MaxRequestsSetting],
 	// [MaxPendingSetting] or [MaxConnectionsSetting].
@@ -67,12 +67,12 @@ type FailedRequestInfo struct {
 // DiagnoseFailure determines why the request or TCP session failed and returns
 // a description. It uses the configuration and the state of the endpoints, and
 // may return a more specific cause than c.Cause.
-func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
-	r := c.TelemetryRecord
+func (c *Failure) DiagnoseFailure() *failures.Failure {
+	r := c.Record
 	f := &failures.Failure{
 		Cause: c.Cause, Session: r.Protocol == "", Limit: c.ExpiredTimeout, Setting: c.LimitSettingName,
 		Status: c.LocalReplyStatus,
-		Said:   failures.Clean(c.DetailMessage),
+		Said:   failures.Clean(c.Detail),
 	}
 	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
 		// The surrounding sentence already calls the message invalid.
@@ -137,7 +137,7 @@ func (c *FailedRequestInfo) DiagnoseFailure() *failures.Failure {
 
 // diagnoseNoService looks for a service at the tunnel's destination address,
 // and lists its ports in f, since the client may have used the wrong port.
-func (c *FailedRequestInfo) diagnoseNoService(f *failures.Failure) {
+func (c *Failure) diagnoseNoService(f *failures.Failure) {
 	f.Service = failures.Service{Port: c.TunnelDst.Port()}
 	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
 		f.Said = ""
@@ -153,7 +153,7 @@ func (c *FailedRequestInfo) diagnoseNoService(f *failures.Failure) {
 		f.Has = append(f.Has, strconv.Itoa(int(port)))
 		if chain := at.Ports[port].ForProtocol(compiled.HTTP11); chain != nil && f.Service.Host == "" {
 			f.Service.Host = parseClusterName(chain.Name).host
-			fillServiceKindAndName(&f.Service)
+			setService(&f.Service)
 		}
 	}
 }
@@ -162,25 +162,23 @@ func (c *FailedRequestInfo) diagnoseNoService(f *failures.Failure) {
 // request is reported. That is normally the Service that the route selected. If
 // the client or a filter caused the failure, it is the Service that the client
 // addressed.
-func (c *FailedRequestInfo) setAffectedService(f *failures.Failure) {
-	name, requested := parseClusterName(c.TelemetryRecord.UpstreamCluster),
-		parseClusterName(c.TelemetryRecord.FilterChain)
+func (c *Failure) setAffectedService(f *failures.Failure) {
+	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
 	useRequested := c.Cause.OfAskedService() && requested.host != ""
 	if name.host == "" || useRequested {
 		name = requested
 	}
 	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
-		cmp.Or(name.port, c.TelemetryRecord.DownstreamLocal.Port())
-	if s := c.TelemetryRecord.Service; s != nil && (!useRequested || s.Host == name.host) {
+		cmp.Or(name.port, c.Record.DownstreamLocal.Port())
+	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
 	}
-	fillServiceKindAndName(&f.Service)
+	setService(&f.Service)
 }
 
-// fillServiceKindAndName derives from s.Host whether s is a Service or a
-// ServiceEntry, and fills in a Service's name and namespace if they are
-// missing.
-func fillServiceKindAndName(s *failures.Service) {
+// setService derives from s.Host whether s is a Service or a ServiceEntry, and
+// fills in a Service's name and namespace if they are missing.
+func setService(s *failures.Service) {
 	if rest, domain, ok := strings.Cut(s.Host, ".svc."); ok && domain != "" {
 		s.Kind = "Service"
 		if s.Name == "" {
@@ -216,8 +214,8 @@ func parseClusterName(name string) (n parsedClusterName) {
 
 // setFailureEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
-func (c *FailedRequestInfo) setFailureEndpoint(f *failures.Failure) {
-	r := c.TelemetryRecord
+func (c *Failure) setFailureEndpoint(f *failures.Failure) {
+	r := c.Record
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
 	}
@@ -231,7 +229,7 @@ func (c *FailedRequestInfo) setFailureEndpoint(f *failures.Failure) {
 }
 
 // These are the names of the connection pool limits in a DestinationRule, for
-// use in [FailedRequestInfo.LimitSettingName].
+// use in [Failure.LimitSettingName].
 const (
 	MaxRequestsSetting    = "connectionPool.http.http2MaxRequests"
 	MaxPendingSetting     = "connectionPool.http.http1MaxPendingRequests"
@@ -240,7 +238,7 @@ const (
 
 // circuitBreakerLimit returns the cluster's value for the circuit breaker named
 // by c.LimitSettingName, or 0 if it is unknown.
-func (c *FailedRequestInfo) circuitBreakerLimit() uint32 {
+func (c *Failure) circuitBreakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0
 	}
@@ -259,7 +257,7 @@ func (c *FailedRequestInfo) circuitBreakerLimit() uint32 {
 // diagnoseNoEndpoints refines the cause in f when the cluster has no usable
 // endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
 // name may not resolve.
-func (c *FailedRequestInfo) diagnoseNoEndpoints(f *failures.Failure) {
+func (c *Failure) diagnoseNoEndpoints(f *failures.Failure) {
 	if c.Cluster == nil {
 		return
 	}

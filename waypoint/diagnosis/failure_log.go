@@ -29,7 +29,7 @@ type Log struct {
 	// set before the first request.
 	Notifier problems.Notifier
 
-	eventLog      *eventlog.RateLimitedLog
+	eventLog      *eventlog.Log
 	countsByCause [failures.NumCauses]atomic.Uint64
 }
 
@@ -45,16 +45,16 @@ type FailureCount struct {
 }
 
 // NewLog returns a Log that writes its lines through events.
-func NewLog(events *eventlog.RateLimitedLog) *Log { return &Log{eventLog: events} }
+func NewLog(events *eventlog.Log) *Log { return &Log{eventLog: events} }
 
 // Diagnose determines why the request in c failed, stores the result in
-// c.TelemetryRecord, counts it, and keeps it among the recent requests. A nil
-// Log only stores the result.
-func (l *Log) Diagnose(c *FailedRequestInfo) {
-	c.TelemetryRecord.Failure = c.DiagnoseFailure()
+// c.Record, counts it, and keeps it among the recent requests. A nil Log only
+// stores the result.
+func (l *Log) Diagnose(c *Failure) {
+	c.Record.Failure = c.DiagnoseFailure()
 	if l != nil {
-		l.RecordFailure(c.TelemetryRecord, c.TelemetryRecord.Failure)
-		l.Recent.Add(c.TelemetryRecord)
+		l.RecordFailure(c.Record, c.Record.Failure)
+		l.Recent.Add(c.Record)
 	}
 }
 
@@ -69,19 +69,19 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	if f.ReusedConnection {
 		reason++
 	}
-	k := eventlog.EventGroupKey{
-		Cause: f.Cause.String(), AffectedResourceOrClient: cmp.Or(r.UpstreamCluster, r.FilterChain),
+	k := eventlog.Key{
+		Cause: f.Cause.String(), Subject: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain,
 		Route:           r.RouteName, ReasonHash: reason,
 	}
 	if example := l.eventLog.CountEvent(k); example != nil {
-		example.EnqueueEventForLogging(newLogEntry(r, f))
+		example.Enqueue(newLogEntry(r, f))
 	}
 }
 
-// Run writes the queued lines of the underlying [eventlog.RateLimitedLog] until
-// ctx is canceled. This includes the lines of other components that share that
-// event log.
+// Run writes the queued lines of the underlying [eventlog.Log] until ctx is
+// canceled. This includes the lines of other components that share that event
+// log.
 func (l *Log) Run(ctx context.Context) error { return l.eventLog.Run(ctx) }
 
 // CountsByCause returns the number of failures so far for each cause.

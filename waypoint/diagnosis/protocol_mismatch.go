@@ -16,20 +16,20 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (c *FailedRequestInfo) diagnoseProtocolMismatch(f *failures.Failure) {
+func (c *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
 	if c.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.
 		f.Said = ""
 	}
 	expected := "HTTP/1.1"
-	if c.TelemetryRecord.UpstreamProtocol == "HTTP/2" {
+	if c.Record.UpstreamProtocol == "HTTP/2" {
 		expected = "HTTP/2"
 	}
 	m := message.AsMalformed(c.Err)
 	switch {
 	case c.Cause == failures.WrongProtocol:
-		f.Protocol, f.Speaks = expected, c.DetailMessage
+		f.Protocol, f.Speaks = expected, c.Detail
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
 	case m != nil && strings.HasSuffix(m.Details, ".too_many_headers"):

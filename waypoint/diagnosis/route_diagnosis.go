@@ -62,7 +62,7 @@ const maxRouteRulesInDiagnosis = 6
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule
 // matches the request's path but not its other conditions, it names that rule.
 // Otherwise it lists the rules that exist for the request's host.
-func (c *FailedRequestInfo) diagnoseNoRoute(f *failures.Failure) {
+func (c *Failure) diagnoseNoRoute(f *failures.Failure) {
 	if c.Routes == nil || c.Request == nil {
 		return
 	}

@@ -51,8 +51,8 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		c := FailedRequestInfo{
-			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: all,
+		c := Failure{
+			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
 		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
@@ -78,7 +78,7 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		c := FailedRequestInfo{Cause: failures.NoDestination, TelemetryRecord: r, LocalReplyStatus: 500, Route: to}
+		c := Failure{Cause: failures.NoDestination, Record: r, LocalReplyStatus: 500, Route: to}
 		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", cluster, f.Cause, f.Reason(), want)
 		}
@@ -92,8 +92,8 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := FailedRequestInfo{
-		Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
+	c := Failure{
+		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
 	b.ReportAllocs()
@@ -105,8 +105,8 @@ func BenchmarkNoRoute(b *testing.B) {
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		c := FailedRequestInfo{
-			Cause: failures.NoRoute, TelemetryRecord: &telemetry.Record{}, Routes: routes,
+		c := Failure{
+			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}
 		if got, want := c.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {

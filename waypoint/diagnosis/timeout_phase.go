@@ -22,8 +22,8 @@ const (
 // delay and a slow upload by the client. If so, it stores the source of the
 // delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
-func (c *FailedRequestInfo) identifyCauseOfDelay(f *failures.Failure) {
-	r := c.TelemetryRecord
+func (c *Failure) identifyCauseOfDelay(f *failures.Failure) {
+	r := c.Record
 	if f.Session || f.Begun {
 		return
 	}
@@ -49,6 +49,6 @@ func (c *FailedRequestInfo) identifyCauseOfDelay(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (c *FailedRequestInfo) isKeepAliveRace(f *failures.Failure) bool {
-	return c.ReusedConnection && f.After-c.TelemetryRecord.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+func (c *Failure) isKeepAliveRace(f *failures.Failure) bool {
+	return c.ReusedConnection && f.After-c.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

@@ -51,12 +51,12 @@ func (l *Log) countTolerated(r *telemetry.Record, f *failures.Failure) {
 	if r.Failure != nil && !f.FailedOpen {
 		return // the retries did not hide the failure
 	}
-	key := eventlog.EventGroupKey{
-		Cause:                    "tolerated " + f.Cause.String(),
-		AffectedResourceOrClient: r.UpstreamCluster,
-		FilterChainName:          r.FilterChain,
-		Route:                    r.RouteName,
-		ReasonHash:               failures.HashReason(f.Said) + uint64(max(f.Status, 0)),
+	key := eventlog.Key{
+		Cause:           "tolerated " + f.Cause.String(),
+		Subject:         r.UpstreamCluster,
+		FilterChainName: r.FilterChain,
+		Route:           r.RouteName,
+		ReasonHash:      failures.HashReason(f.Said) + uint64(max(f.Status, 0)),
 	}
 	example := l.eventLog.CountEvent(key)
 	if example == nil {
@@ -70,10 +70,10 @@ func (l *Log) countTolerated(r *telemetry.Record, f *failures.Failure) {
 		if f.Endpoint.Address.IsValid() {
 			entry.Endpoint = f.Endpoint.Address.String()
 		}
-		example.EnqueueEventForLogging(retriedEvent{entry})
+		example.Enqueue(retriedEvent{entry})
 		return
 	}
-	example.EnqueueEventForLogging(failOpenEvent{entry})
+	example.Enqueue(failOpenEvent{entry})
 	l.Notifier.Notify()
 }
 

@@ -2,12 +2,12 @@
 // rate-limits the output, so that the log stays short under any load, and it
 // never blocks a request on a write.
 //
-// Events are grouped by [EventGroupKey]. The first event of a kind is logged
-// immediately. Later events are counted, and every ten seconds one line reports
-// a recent example with the count in the "times" attribute. Across all kinds,
-// at most two lines per second are written, with a burst of five. A cause or
-// policy that has not been logged in the past hour has priority and a separate
-// limit, so it never waits behind repeating events.
+// Events are grouped by [Key]. The first event of a kind is logged immediately.
+// Later events are counted, and every ten seconds one line reports a recent
+// example with the count in the "times" attribute. Across all kinds, at most
+// two lines per second are written, with a burst of five. A cause or policy
+// that has not been logged in the past hour has priority and a separate limit,
+// so it never waits behind repeating events.
 package eventlog
 
 import (
@@ -36,15 +36,15 @@ const (
 	eventKeyTTL = time.Hour
 )
 
-// An EventGroupKey identifies a kind of event: events with equal keys are
-// counted together. ReasonHash is the only field that may depend on text that a
-// client chooses.
-type EventGroupKey struct {
-	Cause                    string // the failure cause, or the policy
-	AffectedResourceOrClient string // cluster, filter chain or client identity
-	FilterChainName          string // the filter chain, which separates Services
-	Route                    string
-	ReasonHash               uint64 // from failures.HashReason; 0 if unused
+// An Key identifies a kind of event: events with equal keys are counted
+// together. ReasonHash is the only field that may depend on text that a client
+// chooses.
+type Key struct {
+	Cause           string // the failure cause, or the policy
+	Subject         string // cluster, filter chain or client identity
+	FilterChainName string // the filter chain, which separates Services
+	Route           string
+	ReasonHash      uint64 // from failures.HashReason; 0 if unused
 }
 
 // A LoggableEvent is one occurrence, such as a failed or denied request, that
@@ -56,58 +56,57 @@ type LoggableEvent interface {
 	LogLine() (level slog.Level, message string, attrs []slog.Attr)
 }
 
-// A RateLimitedLog counts events and writes rate-limited lines about them. Its
-// methods may be called from any goroutine.
-type RateLimitedLog struct {
+// A Log counts events and writes rate-limited lines about them. Its methods may
+// be called from any goroutine.
+type Log struct {
 	log        *slog.Logger
 	wakeWriter chan struct{}
 
-	mu                 sync.Mutex
-	counters           map[EventGroupKey]*EventGroupCounter
-	lastLogTimeByCause map[EventGroupKey]*time.Time // keyed by Cause and ReasonHash only
+	mu         sync.Mutex
+	counters   map[Key]*Counter
+	lastLogged map[Key]*time.Time // keyed by Cause and ReasonHash only
 	// Distinct reasons per cause and location.
-	distinctReasonsPerGroup map[EventGroupKey]int
+	reasons map[Key]int
 	// Counters with a line to write, in order.
-	groupsWaitingToBeLogged  []*EventGroupCounter
+	pending                  []*Counter
 	limiterForRepeatedEvents tokenBucket
 	limiterForNewEvents      tokenBucket
 	lastCleanupTime          time.Time
 }
 
-// An EventGroupCounter counts the events of one [EventGroupKey].
-type EventGroupCounter struct {
-	log               *RateLimitedLog
-	key               EventGroupKey
+// An Counter counts the events of one [Key].
+type Counter struct {
+	log               *Log
+	key               Key
 	count             uint64
 	lastEventAt       time.Time
-	latestSampleEvent LoggableEvent // returned by RateLimitedLog.Summaries
+	latestSampleEvent LoggableEvent // returned by Log.Summaries
 
-	countSinceLastLine      int
-	nextEventToLog          LoggableEvent // for the next line
-	wasSampleEventRequested bool          // until the next line is written
-	lastLoggedAt            time.Time
-	lastLogTimeForCause     *time.Time // shared by kinds with this cause and reason
+	countSinceLastLine int
+	nextEventToLog     LoggableEvent // for the next line
+	sampled            bool          // until the next line is written
+	lastLoggedAt       time.Time
+	lastLogged         *time.Time // shared by kinds with this cause and reason
 }
 
-// An EventGroupSummary describes all events so far that have the same
-// [EventGroupKey]. It holds their count, the time of the last one, and a recent
-// example.
+// An EventGroupSummary describes all events so far that have the same [Key]. It
+// holds their count, the time of the last one, and a recent example.
 type EventGroupSummary struct {
-	Key               EventGroupKey
+	Key               Key
 	LatestSampleEvent LoggableEvent
 	Count             uint64
 	LastEventAt       time.Time
 }
 
 // New returns a Log that writes to log. If log is nil, events are only counted.
-func New(log *slog.Logger) *RateLimitedLog {
+func New(log *slog.Logger) *Log {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &RateLimitedLog{
-		log: log, wakeWriter: make(chan struct{}, 1), counters: map[EventGroupKey]*EventGroupCounter{},
-		lastLogTimeByCause:       map[EventGroupKey]*time.Time{},
-		distinctReasonsPerGroup:  map[EventGroupKey]int{},
+	return &Log{
+		log: log, wakeWriter: make(chan struct{}, 1), counters: map[Key]*Counter{},
+		lastLogged:               map[Key]*time.Time{},
+		reasons:                  map[Key]int{},
 		limiterForRepeatedEvents: tokenBucket{capacity: repeatedEventLineBurst},
 		limiterForNewEvents:      tokenBucket{capacity: newCauseLineBurst},
 	}
@@ -118,9 +117,8 @@ func New(log *slog.Logger) *RateLimitedLog {
 //
 // Each line includes one example event. If the next line for k still needs its
 // example, CountEvent returns the key's counter, and the caller must call
-// [EventGroupCounter.EnqueueEventForLogging] on it. Otherwise CountEvent
-// returns nil.
-func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
+// [Counter.Enqueue] on it. Otherwise CountEvent returns nil.
+func (l *Log) CountEvent(k Key) *Counter {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,21 +126,21 @@ func (l *RateLimitedLog) CountEvent(k EventGroupKey) *EventGroupCounter {
 	t.count++
 	t.countSinceLastLine++
 	t.lastEventAt = now
-	if t.wasSampleEventRequested {
+	if t.sampled {
 		return nil
 	}
-	t.wasSampleEventRequested = true
+	t.sampled = true
 	return t
 }
 
-// EnqueueEventForLogging sets e as the example event to show in the counter's
-// next log line, and queues that line for writing. Call it when
-// [RateLimitedLog.CountEvent] returns a counter.
-func (t *EventGroupCounter) EnqueueEventForLogging(e LoggableEvent) {
+// Enqueue sets e as the example event to show in the counter's next log line,
+// and queues that line for writing. Call it when [Log.CountEvent] returns a
+// counter.
+func (t *Counter) Enqueue(e LoggableEvent) {
 	l := t.log
 	l.mu.Lock()
 	t.nextEventToLog, t.latestSampleEvent = e, e
-	l.groupsWaitingToBeLogged = append(l.groupsWaitingToBeLogged, t)
+	l.pending = append(l.pending, t)
 	l.mu.Unlock()
 	select {
 	case l.wakeWriter <- struct{}{}:
@@ -156,7 +154,7 @@ func (t *EventGroupCounter) EnqueueEventForLogging(e LoggableEvent) {
 // To limit the number of counters, it may use a coarser key. Once there are
 // maxEventKeys counters, only the field k.Cause is used. Once
 // maxReasonsPerCause keys differ only in k.ReasonHash, that field is ignored.
-func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time) *EventGroupCounter {
+func (l *Log) getOrCreateCounterLocked(k Key, now time.Time) *Counter {
 	if t := l.counters[k]; t != nil {
 		return t
 	}
@@ -167,42 +165,42 @@ func (l *RateLimitedLog) getOrCreateCounterLocked(k EventGroupKey, now time.Time
 	location := k
 	location.ReasonHash = 0
 	if len(l.counters) >= maxEventKeys {
-		k = EventGroupKey{Cause: k.Cause}
-	} else if k.ReasonHash != 0 && l.distinctReasonsPerGroup[location] >= maxReasonsPerCause {
+		k = Key{Cause: k.Cause}
+	} else if k.ReasonHash != 0 && l.reasons[location] >= maxReasonsPerCause {
 		k = location
 	}
 	if t := l.counters[k]; t != nil {
 		return t
 	}
-	l.distinctReasonsPerGroup[location]++
-	cause := EventGroupKey{Cause: k.Cause, ReasonHash: k.ReasonHash}
-	if l.lastLogTimeByCause[cause] == nil {
-		l.lastLogTimeByCause[cause] = new(time.Time)
+	l.reasons[location]++
+	cause := Key{Cause: k.Cause, ReasonHash: k.ReasonHash}
+	if l.lastLogged[cause] == nil {
+		l.lastLogged[cause] = new(time.Time)
 	}
-	t := &EventGroupCounter{log: l, key: k, lastLogTimeForCause: l.lastLogTimeByCause[cause]}
+	t := &Counter{log: l, key: k, lastLogged: l.lastLogged[cause]}
 	l.counters[k] = t
 	return t
 }
 
 // removeExpiredCountersLocked removes the counters that have had no event for
 // eventKeyTTL. The caller must hold l.mu.
-func (l *RateLimitedLog) removeExpiredCountersLocked(now time.Time) {
+func (l *Log) removeExpiredCountersLocked(now time.Time) {
 	l.lastCleanupTime = now
-	maps.DeleteFunc(l.counters, func(_ EventGroupKey, t *EventGroupCounter) bool {
-		return !t.wasSampleEventRequested && now.Sub(t.lastEventAt) > eventKeyTTL
+	maps.DeleteFunc(l.counters, func(_ Key, t *Counter) bool {
+		return !t.sampled && now.Sub(t.lastEventAt) > eventKeyTTL
 	})
-	clear(l.distinctReasonsPerGroup)
+	clear(l.reasons)
 	used := map[*time.Time]bool{}
 	for k, t := range l.counters {
 		k.ReasonHash = 0
-		l.distinctReasonsPerGroup[k]++
-		used[t.lastLogTimeForCause] = true
+		l.reasons[k]++
+		used[t.lastLogged] = true
 	}
-	maps.DeleteFunc(l.lastLogTimeByCause, func(_ EventGroupKey, at *time.Time) bool { return !used[at] })
+	maps.DeleteFunc(l.lastLogged, func(_ Key, at *time.Time) bool { return !used[at] })
 }
 
 // Run writes log lines until ctx is canceled.
-func (l *RateLimitedLog) Run(ctx context.Context) error {
+func (l *Log) Run(ctx context.Context) error {
 	timer := time.NewTimer(repeatedEventLogInterval)
 	defer timer.Stop()
 	for {
@@ -225,7 +223,7 @@ func (l *RateLimitedLog) Run(ctx context.Context) error {
 	}
 }
 
-func (l *RateLimitedLog) writeLine(e LoggableEvent, times int) {
+func (l *Log) writeLine(e LoggableEvent, times int) {
 	level, message, attrs := e.LogLine()
 	if times > 1 {
 		attrs = append(attrs, slog.Int("times", times))
@@ -237,21 +235,19 @@ func (l *RateLimitedLog) writeLine(e LoggableEvent, times int) {
 // queue. It returns the line's counter t, the number of events that the line
 // summarizes, and one example event. If no line may be written now, t is nil,
 // and wait is how long the caller should wait before trying again.
-func (l *RateLimitedLog) dequeueLogLine(
-	now time.Time,
-) (t *EventGroupCounter, times int, event LoggableEvent, wait time.Duration) {
+func (l *Log) dequeueLogLine(now time.Time) (t *Counter, times int, event LoggableEvent, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour
 	first, next := -1, -1 // candidates with a new and a known cause
-	for i, t := range l.groupsWaitingToBeLogged {
+	for i, t := range l.pending {
 		left := t.lastLoggedAt.Add(repeatedEventLogInterval).Sub(now)
 		switch {
 		case left > 0:
 			wait = min(wait, left)
-		case now.Sub(*t.lastLogTimeForCause) > eventKeyTTL && first < 0:
+		case now.Sub(*t.lastLogged) > eventKeyTTL && first < 0:
 			first = i
-		case next < 0 || t.lastLoggedAt.IsZero() && !l.groupsWaitingToBeLogged[next].lastLoggedAt.IsZero():
+		case next < 0 || t.lastLoggedAt.IsZero() && !l.pending[next].lastLoggedAt.IsZero():
 			next = i
 		}
 	}
@@ -266,18 +262,17 @@ func (l *RateLimitedLog) dequeueLogLine(
 	default:
 		return nil, 0, nil, wait
 	}
-	t = l.groupsWaitingToBeLogged[i]
-	l.groupsWaitingToBeLogged = slices.Delete(l.groupsWaitingToBeLogged, i, i+1)
+	t = l.pending[i]
+	l.pending = slices.Delete(l.pending, i, i+1)
 	times, event = t.countSinceLastLine, t.nextEventToLog
-	t.nextEventToLog, t.countSinceLastLine, t.wasSampleEventRequested, t.lastLoggedAt, *t.lastLogTimeForCause = nil,
-		0, false, now, now
+	t.nextEventToLog, t.countSinceLastLine, t.sampled, t.lastLoggedAt, *t.lastLogged = nil, 0, false, now, now
 	return t, times, event, 0
 }
 
-// Summaries returns one summary for each tracked [EventGroupKey], most recent
-// first. At most 500 keys are tracked. Beyond that limit, further events are
-// merged into one extra summary per value of EventGroupKey.Cause.
-func (l *RateLimitedLog) Summaries() []EventGroupSummary {
+// Summaries returns one summary for each tracked [Key], most recent first. At
+// most 500 keys are tracked. Beyond that limit, further events are merged into
+// one extra summary per value of Key.Cause.
+func (l *Log) Summaries() []EventGroupSummary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := make([]EventGroupSummary, 0, len(l.counters))

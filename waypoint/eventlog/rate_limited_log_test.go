@@ -27,7 +27,7 @@ func (b *lineRecorder) Write(p []byte) (int, error) {
 }
 
 // withRunningLog calls f with a running Log inside a synctest bubble.
-func withRunningLog(t *testing.T, f func(l *RateLimitedLog, b *lineRecorder)) {
+func withRunningLog(t *testing.T, f func(l *Log, b *lineRecorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lineRecorder{}
 		l := New(slog.New(slog.NewTextHandler(b, nil)))
@@ -47,9 +47,9 @@ type testEvent string
 
 func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.LevelWarn, string(e), nil }
 
-func recordEvent(l *RateLimitedLog, k EventGroupKey, text string) {
+func recordEvent(l *Log, k Key, text string) {
 	if t := l.CountEvent(k); t != nil {
-		t.EnqueueEventForLogging(testEvent(text))
+		t.Enqueue(testEvent(text))
 	}
 }
 
@@ -57,8 +57,8 @@ func recordEvent(l *RateLimitedLog, k EventGroupKey, text string) {
 // logged immediately, and that later events are logged as a count with one
 // example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
-	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
-		a := EventGroupKey{Cause: "no_endpoints", AffectedResourceOrClient: "a"}
+	withRunningLog(t, func(l *Log, b *lineRecorder) {
+		a := Key{Cause: "no_endpoints", Subject: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
 		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
@@ -83,16 +83,16 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 // a new kind of event while forty services keep failing with the same error. An
 // event is new if its key has an unseen Cause or an unseen ReasonHash.
 func TestNewCausesAreLoggedImmediately(t *testing.T) {
-	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for range 600 {
 			for s := range 40 {
-				recordEvent(l, EventGroupKey{Cause: "no_endpoints", AffectedResourceOrClient: fmt.Sprint("service", s)}, "old")
+				recordEvent(l, Key{Cause: "no_endpoints", Subject: fmt.Sprint("service", s)}, "old")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		for _, kind := range []EventGroupKey{
-			{Cause: "endpoint_reset", AffectedResourceOrClient: "service1"},
-			{Cause: "no_endpoints", AffectedResourceOrClient: "service1", ReasonHash: 1},
+		for _, kind := range []Key{
+			{Cause: "endpoint_reset", Subject: "service1"},
+			{Cause: "no_endpoints", Subject: "service1", ReasonHash: 1},
 		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
@@ -107,11 +107,11 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 // TestLineRateIsLimited verifies that only a few lines per second are written,
 // regardless of the number of kinds and events.
 func TestLineRateIsLimited(t *testing.T) {
-	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for range 60 {
 			for cause := range 50 {
 				for s := range 40 {
-					recordEvent(l, EventGroupKey{Cause: fmt.Sprint("cause", cause), AffectedResourceOrClient: fmt.Sprint("service", s)}, "x")
+					recordEvent(l, Key{Cause: fmt.Sprint("cause", cause), Subject: fmt.Sprint("service", s)}, "x")
 				}
 			}
 			time.Sleep(time.Second)
@@ -130,12 +130,11 @@ func TestLineRateIsLimited(t *testing.T) {
 // that triggers 10,000 errors, each with a different message. It verifies that
 // other errors, and the errors of other services, are still logged.
 func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
-	withRunningLog(t, func(l *RateLimitedLog, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for i := range 10_000 {
-			recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "a", ReasonHash: uint64(i + 1)},
-				"made up")
+			recordEvent(l, Key{Cause: "token_refused", Subject: "a", ReasonHash: uint64(i + 1)}, "made up")
 		}
-		recordEvent(l, EventGroupKey{Cause: "token_refused", AffectedResourceOrClient: "b", ReasonHash: 7}, "other")
+		recordEvent(l, Key{Cause: "token_refused", Subject: "b", ReasonHash: 7}, "other")
 		if n := len(l.counters); n != maxReasonsPerCause+2 {
 			t.Errorf("the log tracks %d reasons, want %v", n, maxReasonsPerCause+2)
 		}

@@ -107,9 +107,9 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	}
 }
 
-// applyNewFiltersToBuffer passes the buffered bytes through the filters that
-// were added after those bytes were read.
-func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
+// applyNewFilters passes the buffered bytes through the filters that were added
+// after those bytes were read.
+func (p *bodyFilterChain) applyNewFilters() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
 		return nil
@@ -128,7 +128,7 @@ func (p *bodyFilterChain) applyNewFiltersToBuffer() error {
 		if err != nil {
 			return err
 		}
-		if out == nil && !message.SlicesHaveSameAddressAndLen(changed, chunk) {
+		if out == nil && !message.SameSlice(changed, chunk) {
 			out = append(make([]byte, 0, len(p.buffered)), p.buffered[:done]...)
 		}
 		if out != nil {
@@ -156,7 +156,7 @@ var errNoMemory = filter.ErrNoMemory
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget clientBudget, received func(n int, err error),
 ) error {
-	if err := p.applyNewFiltersToBuffer(); err != nil {
+	if err := p.applyNewFilters(); err != nil {
 		return err
 	}
 	// The final size is unknown, or only the client's claim. The bytes are

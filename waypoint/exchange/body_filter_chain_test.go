@@ -37,7 +37,7 @@ func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
 	e := newExchangeWithBody(strings.Repeat("x", 300_000))
 	check := func(step string, want int64) {
 		t.Helper()
-		if got := e.fwd.env.MemoryBudget.HeldBytes(); got != want {
+		if got := e.fwd.proxy.MemoryBudget.HeldBytes(); got != want {
 			t.Errorf("after %s, %d bytes are reserved, want %d", step, got, want)
 		}
 	}
@@ -51,8 +51,8 @@ func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
 	check("SetBody", 50_000)
 	e.fwd.body.discard()
 	check("discard", 0)
-	if len(e.fwd.env.usage.bytes) != 0 {
-		t.Errorf("the usage by client is %v, want it empty", e.fwd.env.usage.bytes)
+	if len(e.fwd.proxy.usage.bytes) != 0 {
+		t.Errorf("the usage by client is %v, want it empty", e.fwd.proxy.usage.bytes)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
 		}
 		for range 2 {
-			if err := p.applyNewFiltersToBuffer(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
+			if err := p.applyNewFilters(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
 				p.trailer == nil || p.trailer.Len() != 1 {
 				t.Errorf("filtering %s = %s with trailers%s (error: %v), want upper case and one trailer",
 					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(p.buffered)),
@@ -109,11 +109,11 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("final Buffered() = %d, %t, want 0, true", n, all)
 	}
-	if n := e.fwd.body.detached.closeAllReaders(); n != 3 || e.fwd.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("the filter read %d bytes with %d held, want 3 and 0", n, e.fwd.env.MemoryBudget.HeldBytes())
+	if n := e.fwd.body.detached.closeAllReaders(); n != 3 || e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
+		t.Errorf("the filter read %d bytes with %d held, want 3 and 0", n, e.fwd.proxy.MemoryBudget.HeldBytes())
 	}
-	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errBodyReadAfterEnd) {
-		t.Errorf("Read() after the end = %d, %v, want 0, errBodyReadAfterEnd", n, err)
+	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errReadAfterEnd) {
+		t.Errorf("Read() after the end = %d, %v, want 0, errReadAfterEnd", n, err)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 // not 0 if an extension rejects the request.
 func (e *exchange) detectClientAddress() (client netip.Addr, rejectStatus int) {
 	fields := &e.fwd.req.Fields
-	for i := range e.httpConnManager.AddressDetectors {
-		d := &e.httpConnManager.AddressDetectors[i]
+	for i := range e.hcm.AddressDetectors {
+		d := &e.hcm.AddressDetectors[i]
 		client, ok := runAddressDetector(d, fields, e.x.Conn.RemoteAddr.Addr().Unmap())
 		if d.AppendPeer {
 			e.appendPeerToXFF()
@@ -47,7 +47,7 @@ func runAddressDetector(d *compiled.AddressDetector, fields *header.Fields, peer
 	if !trusted(peer) {
 		return netip.Addr{}, false
 	}
-	list, _ := fields.GetCommaJoinedValues("x-forwarded-for")
+	list, _ := fields.Joined("x-forwarded-for")
 	for {
 		comma := strings.LastIndexByte(list, ',')
 		client, ok := parseClientIP(list[comma+1:])
@@ -70,7 +70,7 @@ func (e *exchange) appendPeerToXFF() {
 	if !peer.IsValid() {
 		return
 	}
-	list, _ := e.fwd.req.Fields.GetCommaJoinedValues("x-forwarded-for")
+	list, _ := e.fwd.req.Fields.Joined("x-forwarded-for")
 	if list != "" {
 		list += ","
 	}

@@ -60,7 +60,7 @@ func TestResolveClientAddress(t *testing.T) {
 					list += ",7.7.7.7"
 				}
 			}
-			if got, _ := e.fwd.req.Fields.GetCommaJoinedValues("x-forwarded-for"); got != list {
+			if got, _ := e.fwd.req.Fields.Joined("x-forwarded-for"); got != list {
 				t.Errorf("%+v, skip %v: x-forwarded-for %q, want %q", c, skip, got, list)
 			}
 			if got := e.fwd.req.Fields.Value(header.XEnvoyExternalAddress); got != external {
@@ -80,7 +80,7 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 		gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234",
 	} {
 		e := newExchangeWithXFF(&compiled.HTTPManager{}, "1.1.1.1")
-		e.fwd.env.IdentitiesTrustedForXFF, e.fwd.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
+		e.fwd.proxy.TrustedGateways, e.fwd.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
 		e.fwd.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.resolveClientAddress()
 		trusted := principal == gateway
@@ -110,8 +110,8 @@ func TestConnectIgnoresXFF(t *testing.T) {
 }
 
 func newExchangeWithXFF(h *compiled.HTTPManager, forwarded string) *exchange {
-	e := &exchange{requestState: requestState{httpConnManager: h}}
-	e.fwd.env = &HTTPProxy{}
+	e := &exchange{requestState: requestState{hcm: h}}
+	e.fwd.proxy = &Proxy{}
 	e.x.Conn = &filter.Conn{RemoteAddr: netip.MustParseAddrPort("7.7.7.7:1234")}
 	e.fwd.rec.DownstreamRemote = e.x.Conn.RemoteAddr
 	for line := range strings.SplitSeq(forwarded, "|") {
@@ -138,7 +138,7 @@ func TestGatewayHeadersAreTrustedLikeXFF(t *testing.T) {
 	} {
 		for _, name := range []string{"x-envoy-original-path", "x-envoy-original-host", "x-envoy-attempt-count"} {
 			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.atEdge}, "1.1.1.1")
-			e.fwd.env.IdentitiesTrustedForXFF, e.fwd.rec.PeerPrincipal = c.trusted, c.principal
+			e.fwd.proxy.TrustedGateways, e.fwd.rec.PeerPrincipal = c.trusted, c.principal
 			e.fwd.req.Fields.Append(name, "/claimed")
 			e.sanitizeHeaders()
 			if _, got := e.fwd.req.Get(name); got != c.want {

@@ -33,7 +33,7 @@ func TestLatePerTryTimerDoesNotCancelRetry(t *testing.T) {
 		d, up := &deadlines{}, &resetCountingStream{}
 		d.attachUpstream(up)
 		d.startTimer(time.Second, endReasonPerTryTimeout)
-		d.unregisterUpstreamStream()
+		d.detachUpstream()
 		if !d.sleep(2 * time.Second) {
 			t.Error("the timer interrupted the backoff before the retry")
 		}
@@ -58,15 +58,15 @@ func TestPerTryTimersDoNotResetNextRetry(t *testing.T) {
 				d.markRequestComplete(1)
 				d.attachUpstream(up)
 				start(d)
-				d.unregisterUpstreamStream()
+				d.detachUpstream()
 				d.attachUpstream(up)
 				advanceClock(time.Minute)
-				if expired := d.whichTimeoutExpired(); expired != nil || up.resetCount.Load() != 0 {
+				if expired := d.expiredTimeout(); expired != nil || up.resetCount.Load() != 0 {
 					t.Fatalf("expired = %v with %d resets, want neither", expired, up.resetCount.Load())
 				}
 				start(d)
 				advanceClock(time.Minute)
-				if d.whichTimeoutExpired() == nil || up.resetCount.Load() != 1 {
+				if d.expiredTimeout() == nil || up.resetCount.Load() != 1 {
 					t.Errorf("the retry's own timer caused %d resets, want 1", up.resetCount.Load())
 				}
 			})
@@ -79,13 +79,13 @@ func TestPerTryTimersDoNotResetNextRetry(t *testing.T) {
 // expired.
 func TestEndingAttemptClearsPerTryButNotRouteTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
-		order []*requestEndReason
-		want  *requestEndReason
+		order []*endReason
+		want  *endReason
 	}{
-		"per-try":             {[]*requestEndReason{endReasonPerTryTimeout}, nil},
-		"route":               {[]*requestEndReason{endReasonRouteTimeout}, endReasonRouteTimeout},
-		"route, then per-try": {[]*requestEndReason{endReasonRouteTimeout, endReasonPerTryTimeout}, endReasonRouteTimeout},
-		"per-try, then route": {[]*requestEndReason{endReasonPerTryTimeout, endReasonRouteTimeout}, endReasonRouteTimeout},
+		"per-try":             {[]*endReason{endReasonPerTryTimeout}, nil},
+		"route":               {[]*endReason{endReasonRouteTimeout}, endReasonRouteTimeout},
+		"route, then per-try": {[]*endReason{endReasonRouteTimeout, endReasonPerTryTimeout}, endReasonRouteTimeout},
+		"per-try, then route": {[]*endReason{endReasonPerTryTimeout, endReasonRouteTimeout}, endReasonRouteTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestEndingAttemptClearsPerTryButNotRouteTimeout(t *testing.T) {
 					d.startTimer(time.Second, reason)
 					advanceClock(time.Second)
 				}
-				d.unregisterUpstreamStream()
+				d.detachUpstream()
 				if _, got := d.attachUpstream(&resetCountingStream{}); got != c.want {
 					t.Errorf("the next attempt sees %v, want %v", got, c.want)
 				}
@@ -129,7 +129,7 @@ func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
 				d.onAbort(func() { <-resume })
 				c.abort(d)
 				advanceClock(time.Second)
-				d.unregisterUpstreamStream()
+				d.detachUpstream()
 				if got := up.resetCount.Load(); got != c.wantResets {
 					t.Errorf("%d resets when the attempt ended, want %d", got, c.wantResets)
 				}
@@ -146,7 +146,7 @@ func TestRouteTimeoutDoesNotStartAfterResponse(t *testing.T) {
 		d.stopRouteTimeout()
 		d.markRequestComplete(1)
 		advanceClock(time.Minute)
-		if expired := d.whichTimeoutExpired(); expired != nil {
+		if expired := d.expiredTimeout(); expired != nil {
 			t.Errorf("expired = %v, want nil", expired)
 		}
 	})

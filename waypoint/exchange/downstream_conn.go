@@ -18,9 +18,9 @@ import (
 type DownstreamConn struct {
 	Conn          message.TransportConn
 	ConnInfo      *filter.Conn
-	ChainResolver FilterChainResolver
-	// AlreadyReadBytes holds the bytes that have already been read from Conn.
-	AlreadyReadBytes []byte
+	ChainResolver ChainResolver
+	// Prefix holds the bytes that have already been read from Conn.
+	Prefix []byte
 	// IsHTTP2 is true if the client uses HTTP/2 with prior knowledge.
 	IsHTTP2 bool
 	// H2Options holds the HTTP/2 options that do not depend on the filter
@@ -28,36 +28,36 @@ type DownstreamConn struct {
 	H2Options *h2.Options
 }
 
-// A FilterChainResolver finds the filter chain of a connection in the active
+// A ChainResolver finds the filter chain of a connection in the active
 // configuration.
-type FilterChainResolver interface {
+type ChainResolver interface {
 	// ChainForNewRequest returns the chain for a new request, or nil if the
 	// connection accepts no more requests. It may wait for an authorization
 	// service.
 	ChainForNewRequest() *compiled.Chain
-	// RecheckFilterChain returns the chain, or nil if there is none, and the
-	// recheck result for the connection itself. It does not block.
-	RecheckFilterChain() (*compiled.Chain, recheck.Decision)
+	// RecheckChain returns the chain, or nil if there is none, and the recheck
+	// result for the connection itself. It does not block.
+	RecheckChain() (*compiled.Chain, recheck.Decision)
 }
 
 // isDraining reports whether the client should stop using the connection c and
 // open a new one for its next request. That is the case while the proxy is
 // shutting down. It is also the case after certain configuration pushes, such
 // as one that changes an access control filter of c.
-func (env *HTTPProxy) isDraining(c *DownstreamConn) bool {
-	_, result := c.ChainResolver.RecheckFilterChain()
+func (env *Proxy) isDraining(c *DownstreamConn) bool {
+	_, result := c.ChainResolver.RecheckChain()
 	return env.Draining.Load() || result.Action != recheck.Keep
 }
 
-// ErrIdleConnReleasedGoroutine is returned by [HTTPProxy.ServeConn] when an
-// idle connection has released its goroutine to save memory. The connection
-// stays open, and is served on a new goroutine when the client sends data.
-var ErrIdleConnReleasedGoroutine = errors.New("idle connection released its goroutine")
+// ErrSuspended is returned by [Proxy.ServeConn] when an idle connection has
+// released its goroutine to save memory. The connection stays open, and is
+// served on a new goroutine when the client sends data.
+var ErrSuspended = errors.New("idle connection released its goroutine")
 
-// An idleSuspendableConn is a connection that can release its goroutine while
-// it is idle; see [h2.SuspendableStreamHandler].
-type idleSuspendableConn interface {
-	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) (suspended bool)
+// An suspender is a connection that can release its goroutine while it is idle;
+// see [h2.SuspendableStreamHandler].
+type suspender interface {
+	WaitOrSuspend(h2.SuspendableStreamHandler) (suspended bool)
 	// SetIdleTimeout closes the connection once it has been idle for the given
 	// duration. Zero means never.
 	SetIdleTimeout(after time.Duration)
@@ -65,8 +65,8 @@ type idleSuspendableConn interface {
 
 // ServeConn serves HTTP requests on c until the connection ends. If the
 // connection becomes idle and releases its goroutine, ServeConn returns
-// [ErrIdleConnReleasedGoroutine] early, and the connection stays open.
-func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
+// [ErrSuspended] early, and the connection stays open.
+func (env *Proxy) ServeConn(c *DownstreamConn) error {
 	chain := c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		c.Conn.Reset(message.ConnectError)
@@ -75,24 +75,24 @@ func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 	if c.IsHTTP2 {
 		return env.serveHTTP2(c, chain.HTTP)
 	}
-	var used connAgeAndRequestCount
+	var used connUsage
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
-		used.maxConnAgeDeadline = time.Now().Add(age)
+		used.expiry = time.Now().Add(age)
 	}
-	if p, ok := c.Conn.(idleSuspendableConn); ok && chain.HTTP.IdleTimeout > 0 {
+	if p, ok := c.Conn.(suspender); ok && chain.HTTP.IdleTimeout > 0 {
 		// As in Envoy, where an idle connection drains before it is closed.
 		p.SetIdleTimeout(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
 	o := h1.Options{
-		AlreadyReadBytes: c.AlreadyReadBytes, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
+		Prefix: c.Prefix, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
 		MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
 		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: env.MemoryBudget,
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
 	}
 	if ignored := chain.HTTP.IgnoredUpgrades; ignored != nil {
-		o.UpgradeProtocolsToStrip = ignored
+		o.StripUpgrades = ignored
 	}
-	c.AlreadyReadBytes = nil
+	c.Prefix = nil
 	return env.serveHTTP1(c, o, used)
 }
 
@@ -100,29 +100,28 @@ func (env *HTTPProxy) ServeConn(c *DownstreamConn) error {
 // new connection, and again on a new goroutine when an idle connection that had
 // released its goroutine receives data. The argument used holds the
 // connection's request count so far and its expiry time.
-func (env *HTTPProxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connAgeAndRequestCount) error {
+func (env *Proxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
-	l.env, l.c, l.connAgeAndRequestCount = env, c, used
+	l.proxy, l.conn, l.connUsage = env, c, used
 	l.codec.Reset(c.Conn, o)
-	l.suspendableConn, _ = c.Conn.(idleSuspendableConn)
+	l.suspender, _ = c.Conn.(suspender)
 	return l.run()
 }
 
 // An http1Loop serves the requests of an HTTP/1.1 connection in sequence. It is
 // pooled and reused for other connections.
 type http1Loop struct {
-	env             *HTTPProxy
-	c               *DownstreamConn
-	codec           h1.ServerConn
-	suspendableConn idleSuspendableConn // nil if suspension is unsupported
-	connAgeAndRequestCount
+	proxy     *Proxy
+	conn      *DownstreamConn
+	codec     h1.ServerConn
+	suspender suspender // nil if suspension is unsupported
+	connUsage
 }
 
-// connAgeAndRequestCount tracks a connection's request count and age against
-// their limits.
-type connAgeAndRequestCount struct {
-	requestCount       uint32    // counted only if there is a limit
-	maxConnAgeDeadline time.Time // zero if there is no age limit
+// connUsage tracks a connection's request count and age against their limits.
+type connUsage struct {
+	requestCount uint32    // counted only if there is a limit
+	expiry       time.Time // zero if there is no age limit
 }
 
 var http1LoopPool = sync.Pool{New: func() any { return new(http1Loop) }}
@@ -131,7 +130,7 @@ var http1LoopPool = sync.Pool{New: func() any { return new(http1Loop) }}
 // exchange has ended by then, so no goroutine still refers to the stream.
 func (l *http1Loop) release() {
 	l.codec.Reset(nil, h1.Options{})
-	l.env, l.c, l.suspendableConn = nil, nil, nil
+	l.proxy, l.conn, l.suspender = nil, nil, nil
 	http1LoopPool.Put(l)
 }
 
@@ -140,10 +139,10 @@ func (l *http1Loop) release() {
 // goroutine when run returns.
 func (l *http1Loop) run() error {
 	for {
-		if l.suspendableConn != nil && l.awaitNextRequest() {
-			return ErrIdleConnReleasedGoroutine
+		if l.suspender != nil && l.awaitNextRequest() {
+			return ErrSuspended
 		}
-		if keepAlive, err := l.serveOneRequest(); !keepAlive {
+		if keepAlive, err := l.serveNext(); !keepAlive {
 			l.codec.Close()
 			l.release()
 			return err
@@ -162,7 +161,7 @@ func (l *http1Loop) awaitNextRequest() (suspended bool) {
 		if l.codec.HasPartialHeaders() && l.hasHeadersTimeout() {
 			return false
 		}
-		if l.suspendableConn.WaitReadableOrReleaseGoroutine(l) {
+		if l.suspender.WaitOrSuspend(l) {
 			return true
 		}
 		if !l.codec.ReadMoreHeaderBytes() {
@@ -184,7 +183,7 @@ func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
 	}
-	env, c, o, used := l.env, l.c, l.codec.Options(), l.connAgeAndRequestCount
+	env, c, o, used := l.proxy, l.conn, l.codec.Options(), l.connUsage
 	c.Conn.OnReset(nil)
 	return func() { _ = env.serveHTTP1(c, o, used) }
 }
@@ -192,41 +191,39 @@ func (l *http1Loop) Suspend() (resume func()) {
 // hasHeadersTimeout reports whether partially received headers are subject to
 // request_headers_timeout, which readHeadWithTimeout enforces.
 func (l *http1Loop) hasHeadersTimeout() bool {
-	chain := l.c.ChainResolver.ChainForNewRequest()
+	chain := l.conn.ChainResolver.ChainForNewRequest()
 	return chain == nil || chain.HTTP == nil || chain.HTTP.RequestHeadersTimeout > 0
 }
 
-// serveOneRequest serves one request and reports whether the connection can
-// serve another.
-func (l *http1Loop) serveOneRequest() (bool, error) {
+// serveNext serves one request and reports whether the connection can serve
+// another.
+func (l *http1Loop) serveNext() (bool, error) {
 	s, err := l.codec.WaitForNextRequest()
 	if err != nil {
 		return false, err
 	}
-	chain := l.c.ChainResolver.ChainForNewRequest()
+	chain := l.conn.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		s.Reset(message.ConnectError)
 		return false, errors.New("no filter chain matches the connection after a configuration update")
 	}
-	if l.env.isDraining(l.c) || l.addRequestAndCheckLimits(chain.HTTP.Lifetime.MaxRequests) {
+	if l.proxy.isDraining(l.conn) || l.addRequest(chain.HTTP.Lifetime.MaxRequests) {
 		l.codec.CloseAfterNextResponse()
 	}
-	l.env.serveRequest(s, l.c.ConnInfo, false, chain, l.c.ChainResolver)
+	l.proxy.serveRequest(s, l.conn.ConnInfo, false, chain, l.conn.ChainResolver)
 	return l.codec.FinishRequest(), nil
 }
 
-// addRequestAndCheckLimits counts a request and reports whether the connection
-// has reached its maximum age or its limit of requests. A limit of 0 means
-// unlimited.
-func (l *connAgeAndRequestCount) addRequestAndCheckLimits(requests uint32) bool {
+// addRequest counts a request and reports whether the connection has reached
+// its maximum age or its limit of requests. A limit of 0 means unlimited.
+func (l *connUsage) addRequest(requests uint32) bool {
 	if requests > 0 {
 		l.requestCount++
 	}
-	return requests > 0 && l.requestCount >= requests ||
-		!l.maxConnAgeDeadline.IsZero() && !time.Now().Before(l.maxConnAgeDeadline)
+	return requests > 0 && l.requestCount >= requests || !l.expiry.IsZero() && !time.Now().Before(l.expiry)
 }
 
-func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
+func (env *Proxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
 	o := http.HTTP2Options(*c.H2Options, compiled.ConnectionLifetime{})
 	o.EnableConnectProtocol = http.HTTP2.AllowConnect
 	var conn *h2.Conn
@@ -246,7 +243,7 @@ func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) 
 		}
 		env.serveRequest(s, c.ConnInfo, false, chain, c.ChainResolver)
 	})
-	return conn.ServeWithAlreadyReadBytes(c.AlreadyReadBytes)
+	return conn.ServeBuffered(c.Prefix)
 }
 
 // ServeStream serves one HTTP request on the stream s, such as a CONNECT
@@ -256,8 +253,6 @@ func (env *HTTPProxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) 
 //
 // The argument info describes the connection. Filters work on a copy of it, so
 // concurrent streams may share it. info.State must not be modified.
-func (env *HTTPProxy) ServeStream(
-	s message.Stream, info *filter.Conn, chain *compiled.Chain, chains FilterChainResolver,
-) {
+func (env *Proxy) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
 	env.serveRequest(s, info, true, chain, chains)
 }

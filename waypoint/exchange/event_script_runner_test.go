@@ -106,7 +106,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 // simulated endpoints exchange data through the proxy, one step at a time.
 type testScriptRunner struct {
 	*testEnv
-	env           *HTTPProxy
+	env           *Proxy
 	startTime     time.Time
 	done          chan struct{}
 	activeChain   atomic.Pointer[compiled.Chain]
@@ -130,7 +130,7 @@ type testScriptRunner struct {
 
 func (d *testScriptRunner) ChainForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *testScriptRunner) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+func (d *testScriptRunner) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	return d.ChainForNewRequest(), recheck.Decision{}
 }
 
@@ -168,9 +168,9 @@ func (d *testScriptRunner) startProxy() {
 	if d.memoryBudget == nil {
 		d.memoryBudget = h2.NewBudget(1 << 30)
 	}
-	d.env = &HTTPProxy{
+	d.env = &Proxy{
 		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
-			ClientTLS: func(*compiled.ClientTLS, identity.PerConnectionTLSOptions) (*tls.Config, error) {
+			ClientTLS: func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
 			}}),
 		Logger: discardLogger, MemoryBudget: d.memoryBudget, NewRequestID: func() string { return "new" },
@@ -183,7 +183,7 @@ func (d *testScriptRunner) startProxy() {
 		},
 	}
 	if d.memoryExhausted {
-		d.env.RequestMemoryLimiter = newOutOfMemoryLimiter(&d.env.Stats.Active)
+		d.env.Admission = newOutOfMemoryLimiter(&d.env.Stats.Active)
 	}
 	if slices.Contains(d.responseHeadersToPrint, "watchers") {
 		d.enableTelemetryObservers()
@@ -194,7 +194,7 @@ func (d *testScriptRunner) startProxy() {
 		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
 	}
 	if slices.Contains(d.responseHeadersToPrint, "record") {
-		d.connInfo.TunnelStartUnixNanos, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
+		d.connInfo.StartUnixNanos, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
 			telemetry.WantPolicyTime
 	}
 	local, remote := d.newInMemoryConnPair()
@@ -246,13 +246,13 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 	}
 	c := &DownstreamConn{
 		Conn: s.AsTunnelConn(), ConnInfo: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
-		H2Options:        &h2.Options{Logger: discardLogger},
-		AlreadyReadBytes: make([]byte, 3),
+		H2Options: &h2.Options{Logger: discardLogger},
+		Prefix:    make([]byte, 3),
 	}
-	if _, err := io.ReadFull(c.Conn, c.AlreadyReadBytes); err != nil { // as protocol detection does
+	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
 		return
 	}
-	if err := d.env.ServeConn(c); errors.Is(err, ErrIdleConnReleasedGoroutine) {
+	if err := d.env.ServeConn(c); errors.Is(err, ErrSuspended) {
 		d.proxyEventLog.recordEvent("the connection is suspended", false)
 	}
 }
@@ -262,7 +262,7 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 // data.
 func (d *testScriptRunner) newTunnelHandler(
 	x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener,
-) ConnectTunnelHandler {
+) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
@@ -353,8 +353,8 @@ func (d *testScriptRunner) runStep(word, rest string) {
 	case "drain":
 		d.env.Draining.Store(true)
 	case "suspend":
-		d.proxyConn.ReleaseGoroutinesOfIdleStreams() // the first call only marks idle streams
-		d.proxyConn.ReleaseGoroutinesOfIdleStreams()
+		d.proxyConn.SuspendIdle() // the first call only marks idle streams
+		d.proxyConn.SuspendIdle()
 	default:
 		d.runPeerStep(word, rest)
 	}
@@ -408,14 +408,14 @@ func (d *testScriptRunner) pushConfig(spec string) {
 }
 
 func (d *testScriptRunner) applyNewConfigToOpenTraffic() {
-	d.env.RecheckInFlightRequests()
+	d.env.Recheck()
 	d.mu.Lock()
 	a := d.lastTunnelAuthzState
 	d.mu.Unlock()
 	if a == nil {
 		return
 	}
-	if r := a.ReauthorizeWithNewConfig(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
+	if r := a.Recheck(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
 		d.proxyEventLog.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
 	}
 }
@@ -482,6 +482,6 @@ func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	first := m.NewAdmissionLimiter(1, &other)
 	// This call triggers the garbage collection, so that the next call does
 	// not.
-	first.AdmitIfMemoryAvailable(other.Add(1), netip.AddrPort{})
+	first.Admit(other.Add(1), netip.AddrPort{})
 	return m.NewAdmissionLimiter(1, inFlight)
 }

@@ -15,14 +15,14 @@ import (
 // TestReleaseClearsRequestData verifies that a pooled exchange does not leak
 // one client's claims, principal or headers to the next request.
 func TestReleaseClearsRequestData(t *testing.T) {
-	env := &HTTPProxy{}
-	e := env.exchangePool.get()
-	e.fwd.env, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
+	env := &Proxy{}
+	e := env.pool.get()
+	e.fwd.proxy, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
-	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotSharedWithUpstream)
+	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
 	e.fwd.req.Fields.AppendByID(header.Authorization, "Bearer somebody")
 	e.fwd.resp.CopyFrom(&e.fwd.req)
-	e.recheck.lastCheckedFilterChain = e.chain
+	e.recheck.checkedChain = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
 		t.Errorf("claims after the release = %v, want none", v)
@@ -33,7 +33,7 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	if n := e.fwd.req.Fields.Len() + e.fwd.resp.Fields.Len(); n > 0 {
 		t.Errorf("%d header fields remain after the release, want 0", n)
 	}
-	if e.recheck.lastCheckedFilterChain != nil || e.recheck.chainResolver != nil || e.x.Conn != nil {
+	if e.recheck.checkedChain != nil || e.recheck.chains != nil || e.x.Conn != nil {
 		t.Error("the pooled exchange references a config or a connection, want neither")
 	}
 }
@@ -58,7 +58,7 @@ func TestLateTimerDoesNotAbortNextRequest(t *testing.T) {
 		ended := false
 		d.onAbort(func() { ended = true })
 		d.abortOnTimeout(timerOwner{generation: generation}, endReasonMaxStreamDuration)
-		if expired := d.whichTimeoutExpired(); ended || expired != nil {
+		if expired := d.expiredTimeout(); ended || expired != nil {
 			t.Errorf("the previous request's %s fired: ended = %v, timeout = %v, want no effect", name, ended, expired)
 		}
 	}
@@ -73,13 +73,13 @@ func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 	for i := range held {
 		held[i] = x.get()
 	}
-	if got := len(x.liveExchanges()); got != n {
+	if got := len(x.live()); got != n {
 		t.Errorf("the pool tracks %d exchanges, want %d", got, n)
 	}
 	runtime.KeepAlive(held) // collectable after this point
-	for end := time.Now().Add(10 * time.Second); len(x.liveExchanges()) > 0; runtime.GC() {
+	for end := time.Now().Add(10 * time.Second); len(x.live()) > 0; runtime.GC() {
 		if time.Now().After(end) {
-			t.Fatalf("%d exchanges are still alive, want them collected", len(x.liveExchanges()))
+			t.Fatalf("%d exchanges are still alive, want them collected", len(x.live()))
 		}
 	}
 }

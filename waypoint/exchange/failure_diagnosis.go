@@ -17,10 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// requestFailureInfo holds the facts about a failure that are known when the
-// request ends. [exchange.diagnoseFailure] derives the remaining details from
-// them.
-type requestFailureInfo struct {
+// failureInfo holds the facts about a failure that are known when the request
+// ends. [exchange.diagnoseFailure] derives the remaining details from them.
+type failureInfo struct {
 	cause failures.Cause
 	// status is the HTTP status of the local reply before any conversion to
 	// gRPC, or 0 if there is none.
@@ -28,22 +27,21 @@ type requestFailureInfo struct {
 	reason                string
 	err                   error         // the upstream error
 	host                  *cluster.Host // the host that failed to connect or respond
-	timeoutEndReason      *requestEndReason
+	timeoutEndReason      *endReason
 	exceededPoolLimitName string // the connection pool limit that was hit
 
-	// See the fields with the same names in [diagnosis.FailedRequestInfo].
+	// See the fields with the same names in [diagnosis.Failure].
 	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	isRedirectLoop    bool
 }
 
-// recordFailureIfErrorReply records the local reply r as a failure if it has an
-// HTTP or gRPC error status. A route may be configured to reply with any
-// status.
-func (e *exchange) recordFailureIfErrorReply(r *filter.Reply) {
+// recordReplyFailure records the local reply r as a failure if it has an HTTP
+// or gRPC error status. A route may be configured to reply with any status.
+func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
-		t := e.getOrAllocRarelyUsedState()
+		t := e.ensureOptional()
 		t.cause, t.status, t.reason = r.Cause, r.Status, r.Reason
 	}
 }
@@ -51,7 +49,7 @@ func (e *exchange) recordFailureIfErrorReply(r *filter.Reply) {
 // diagnoseFailure determines why the request failed, and adds the result to its
 // telemetry record and to the failure log. A denial by policy is not a failure.
 func (e *exchange) diagnoseFailure() {
-	t, r := &e.getOrAllocRarelyUsedState().requestFailureInfo, &e.fwd.rec
+	t, r := &e.ensureOptional().failureInfo, &e.fwd.rec
 	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {
 		return
 	}
@@ -71,10 +69,10 @@ func (e *exchange) diagnoseFailure() {
 			t.cause = failures.EndpointError
 		}
 	}
-	c := diagnosis.FailedRequestInfo{
-		Cause: t.cause, TelemetryRecord: r, LocalReplyStatus: t.status, DetailMessage: t.reason, Err: t.err,
+	c := diagnosis.Failure{
+		Cause: t.cause, Record: r, LocalReplyStatus: t.status, Detail: t.reason, Err: t.err,
 		Request: &e.fwd.req,
-		Routes:  e.httpConnManager.Routes, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: t.host,
+		Routes:  e.hcm.Routes, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: t.host,
 		AwaitingRequestBody: e.isAwaitingRequestBody(), ReusedConnection: t.reusedConnection,
 		IsRedirectLoop:    t.isRedirectLoop,
 		FirstAttemptStart: t.firstAttemptStart,
@@ -83,23 +81,23 @@ func (e *exchange) diagnoseFailure() {
 		c.TunnelDst, _ = netip.ParseAddrPort(e.fwd.req.Authority)
 		c.Listener = e.fwd.cluster.Config().InternalListener
 	}
-	c.ExpiredTimeout, c.LimitSettingName = e.findExceededTimeoutOrLimit()
-	e.fwd.env.FailureLog.Diagnose(&c)
+	c.ExpiredTimeout, c.LimitSettingName = e.exceededLimit()
+	e.fwd.proxy.FailureLog.Diagnose(&c)
 }
 
 // recordRetriedAttempt diagnoses the failed attempt f, which is about to be
 // retried, and adds the result to the request's telemetry record.
-func (e *exchange) recordRetriedAttempt(f *upstreamAttemptFailure) {
+func (e *exchange) recordRetriedAttempt(f *failure) {
 	// A retry without a slot replaces a stale connection, which is routine. A
 	// filter that failed open matters more than a retry.
-	if !e.fwd.retry.holdsRetrySlot || e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen {
+	if !e.fwd.retry.holdsSlot || e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen {
 		return
 	}
 	r := e.fwd.rec
-	c := diagnosis.FailedRequestInfo{
-		Cause: f.cause, TelemetryRecord: &r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
+	c := diagnosis.Failure{
+		Cause: f.cause, Record: &r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
 	}
-	switch f.requestEndReason {
+	switch f.endReason {
 	case endReasonRetriableResponse:
 		c.Cause, r.ResponseCode = failures.EndpointError, e.fwd.resp.Status
 		if code, err := strconv.ParseUint(e.fwd.resp.Fields.Value(header.GRPCStatus), 10, 30); err == nil {
@@ -114,7 +112,7 @@ func (e *exchange) recordRetriedAttempt(f *upstreamAttemptFailure) {
 // isAwaitingRequestBody reports whether the request ended while the proxy was
 // waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingRequestBody() bool {
-	if e.requestHasNoBody || e.fwd.deadlines.requestDuration() > 0 || e.fwd.req.Upgrade != "" ||
+	if e.noRequestBody || e.fwd.deadlines.requestDuration() > 0 || e.fwd.req.Upgrade != "" ||
 		e.fwd.req.Fields.Has(header.Expect) && e.fwd.rec.BytesReceived == 0 {
 		return false
 	}
@@ -127,23 +125,23 @@ func (e *exchange) isAwaitingRequestBody() bool {
 // checkRedirectLoop records a failure if the redirect with the given status
 // leads to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
-	if e.httpConnManager.Routes.RedirectsForever(&route.Request{Head: &e.fwd.req, Metadata: e.x.Metadata.Get,
+	if e.hcm.Routes.RedirectsForever(&route.Request{Head: &e.fwd.req, Metadata: e.x.Metadata.Get,
 		HasClientCert: e.x.Conn.TLS}) {
-		t := e.getOrAllocRarelyUsedState()
+		t := e.ensureOptional()
 		t.cause, t.status, t.isRedirectLoop = failures.ConfiguredAnswer, status, true
 	}
 }
 
-// findExceededTimeoutOrLimit returns the duration and the configuration name,
-// such as "idle_timeout", of the timeout that failed the request. If the
-// request failed because of a connection pool limit instead, the duration is 0
-// and the name is that of the limit.
-func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting string) {
+// exceededLimit returns the duration and the configuration name, such as
+// "idle_timeout", of the timeout that failed the request. If the request failed
+// because of a connection pool limit instead, the duration is 0 and the name is
+// that of the limit.
+func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.fwd.route != nil && e.fwd.route.Forward != nil {
 		forward = *e.fwd.route.Forward
 	}
-	k := e.optionalState.timeoutEndReason
+	k := e.optional.timeoutEndReason
 	if k != nil {
 		setting = k.explanationForLog
 	}
@@ -157,25 +155,25 @@ func (e *exchange) findExceededTimeoutOrLimit() (limit time.Duration, setting st
 	case endReasonPerTryIdleTimeout:
 		limit = e.fwd.retry.policy.PerTryIdleTimeout
 	case endReasonStreamIdleTimeout:
-		if limit = e.httpConnManager.StreamIdleTimeout; forward.IdleTimeout > 0 {
+		if limit = e.hcm.StreamIdleTimeout; forward.IdleTimeout > 0 {
 			limit, setting = forward.IdleTimeout, "idle_timeout"
 		}
 	case endReasonMaxStreamDuration:
-		if limit = e.httpConnManager.MaxStreamDuration; forward.MaxStreamDuration > 0 {
+		if limit = e.hcm.MaxStreamDuration; forward.MaxStreamDuration > 0 {
 			limit = forward.MaxStreamDuration
 		}
 	case endReasonUpstreamMaxDuration:
 		limit = e.fwd.cluster.Config().MaxStreamDuration
 	case endReasonConfigChanged:
-		limit = cmp.Or(e.fwd.env.DrainTime, recheck.DefaultDrainTime)
+		limit = cmp.Or(e.fwd.proxy.DrainTime, recheck.DefaultDrainTime)
 	case endReasonFilterTimeout: // only the filter knows the duration
 	case endReasonRequestTimeout:
-		limit = e.httpConnManager.RequestTimeout
+		limit = e.hcm.RequestTimeout
 	default:
-		if e.optionalState.cause == failures.SlowClient {
-			return e.httpConnManager.RequestHeadersTimeout, "request_headers_timeout"
+		if e.optional.cause == failures.SlowClient {
+			return e.hcm.RequestHeadersTimeout, "request_headers_timeout"
 		}
-		return 0, e.optionalState.exceededPoolLimitName
+		return 0, e.optional.exceededPoolLimitName
 	}
 	return limit, setting
 }

@@ -24,7 +24,7 @@ func TestLocalReplyWithErrorStatusCountsAsFailure(t *testing.T) {
 		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(0)}, false},
 	} {
 		e := &exchange{requestState: requestState{phase: phaseComplete}}
-		e.recordFailureIfErrorReply(&c.reply)
+		e.recordReplyFailure(&c.reply)
 		if e.hasFailed() != c.failed {
 			t.Errorf("reply %+v: hasFailed() = %v, want %v", c.reply, e.hasFailed(), c.failed)
 		}

@@ -42,13 +42,13 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	"reads": func(v string) filter.HTTPFilter { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
 	"sets": func(v string) filter.HTTPFilter { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
-			x.Request.Fields.SetByLowercaseName(name, value)
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			x.Request.Fields.SetByName(name, value)
 			return filter.Continue
 		})
 	},
 	"waits": func(v string) filter.HTTPFilter { // abandons the request if it is aborted
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.SleepUnlessAborted(mustParseDuration(v)) {
 				return filter.Abandon
 			}
@@ -57,38 +57,38 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	},
 	"holds": func(v string) filter.HTTPFilter { // reserves v bytes or replies with 503
 		n, _ := strconv.Atoi(v)
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.TryReserveMemory(n) {
 				return x.SendLocalReply(filter.Reply{
-					Status: http.StatusServiceUnavailable, Body: "no room", ResponseCodeDetails: "no_room",
+					Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room",
 				})
 			}
 			return filter.Continue
 		})
 	},
 	"leads": func(v string) filter.HTTPFilter { // reroutes by setting the header "to"
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
-			x.Request.Fields.SetByLowercaseName("to", v)
+			x.Request.Fields.SetByName("to", v)
 			x.ClearRoute()
 			after, now := x.Route()
-			x.Request.Fields.SetByLowercaseName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
+			x.Request.Fields.SetByName("x-led", fmt.Sprint(before != nil, cluster, after != nil, now))
 			return filter.Continue
 		})
 	},
 	"gives-up": func(string) filter.HTTPFilter {
-		return requestFilterFunc(func(*filter.Exchange) filter.FilterChainAction { return filter.Abandon })
+		return requestFilterFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
 	},
 	"denies": func(v string) filter.HTTPFilter { // v is the response code details
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
-			return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: v})
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
+			return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, Details: v})
 		})
 	},
 	"takes-once": func(string) filter.HTTPFilter { // simulates a single-use token
 		var used atomic.Bool
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
-				return x.SendLocalReply(filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: "used_up"})
+				return x.SendLocalReply(filter.Reply{Status: http.StatusUnauthorized, Details: "used_up"})
 			}
 			return filter.Continue
 		})
@@ -96,60 +96,60 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	// This filter requires the header NAME:VALUE and then overwrites its value.
 	"wants": func(v string) filter.HTTPFilter {
 		name, value, _ := strings.Cut(v, ":")
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
-				return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, ResponseCodeDetails: "not_wanted"})
+				return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, Details: "not_wanted"})
 			}
-			x.Request.Fields.SetByLowercaseName(name, "seen")
+			x.Request.Fields.SetByName(name, "seen")
 			return filter.Continue
 		})
 	},
 	// This filter denies by policy, or because the authorization service is
 	// "down".
 	"forbids": func(v string) filter.HTTPFilter {
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.SendLocalReply(filter.Reply{
-				Status: http.StatusForbidden, ResponseCodeDetails: v,
+				Status: http.StatusForbidden, Details: v,
 				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
 			})
 		})
 	},
 	"allows": func(string) filter.HTTPFilter {
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
 			return filter.Continue
 		})
 	},
 	"reports": func(string) filter.HTTPFilter { return requestEndMarkerFilter{} },
 	"looks": func(string) filter.HTTPFilter { // replies with the route and trailers
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.SendLocalReply(filter.Reply{Status: http.StatusOK,
-				ResponseCodeDetails: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
+				Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
 					route != nil, cluster, x.PerRouteFilterConfig("test"), strings.TrimSpace(formatHeaderFields(x.Trailer())))})
 		})
 	},
 	"stands-by": func(v string) filter.HTTPFilter { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
 	"limits":    func(string) filter.HTTPFilter { return alwaysRateLimitFilter{} },
 	"interrupts": func(v string) filter.HTTPFilter { // calls Interrupt after the duration v
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			t := time.AfterFunc(mustParseDuration(v), x.AbortRequest)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
 	"sleeps": func(v string) filter.HTTPFilter { // blocks even if the request is aborted
-		return requestFilterFunc(func(*filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(*filter.Exchange) filter.Action {
 			time.Sleep(mustParseDuration(v))
 			return filter.Continue
 		})
 	},
 	"remembers": func(string) filter.HTTPFilter { // stores client data in all filter storage
-		return requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
-			x.State.Set("user", "ann", filter.NotSharedWithUpstream)
-			x.SetFilterPrivateData("test", "ann")
+			x.State.Set("user", "ann", filter.NotShared)
+			x.SetPrivateData("test", "ann")
 			return filter.Continue
 		})
 	},
@@ -163,28 +163,28 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 type localReplyObserverFilter struct{ replacesReply bool }
 
 func (localReplyObserverFilter) Name() string { return "test" }
-func (localReplyObserverFilter) Request(*filter.Exchange) filter.FilterChainAction {
+func (localReplyObserverFilter) Request(*filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (b localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
 	if b.replacesReply {
-		x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, ResponseCodeDetails: "instead"})
+		x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
 		return
 	}
 	x.Response.Fields.Append("x-stood-by", "yes")
 }
 
-type requestFilterFunc func(*filter.Exchange) filter.FilterChainAction
+type requestFilterFunc func(*filter.Exchange) filter.Action
 
-func (requestFilterFunc) Name() string                                          { return "test" }
-func (f requestFilterFunc) Request(x *filter.Exchange) filter.FilterChainAction { return f(x) }
+func (requestFilterFunc) Name() string                               { return "test" }
+func (f requestFilterFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
 
 type panickingFilter struct {
 	testFilterBase
 	panicTriggerText string
 }
 
-func (f panickingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -201,7 +201,7 @@ func (testFilterBase) Name() string { return "test" }
 
 type upperCaseFilter struct{ testFilterBase }
 
-func (f upperCaseFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -221,7 +221,7 @@ func (f bodyReadingFilter) readBodyAndReportInHeader(x *filter.Exchange, h *head
 	return err == nil
 }
 
-func (f bodyReadingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.readBodyAndReportInHeader(x, &x.Request.Fields) {
 		return filter.Abandon
 	}
@@ -233,14 +233,14 @@ func (f bodyReadingFilter) Response(x *filter.Exchange) {
 
 type requestBodyRejecter struct{ testFilterBase }
 
-func (f requestBodyRejecter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
 func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if bytes.Contains(p, []byte("bad")) {
 		return nil, &filter.Reply{
-			Status: http.StatusUnprocessableEntity, Body: "it is bad", ResponseCodeDetails: "bad_body",
+			Status: http.StatusUnprocessableEntity, Body: "it is bad", Details: "bad_body",
 		}
 	}
 	return p, nil
@@ -248,7 +248,7 @@ func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 
 type bodySuffixFilter struct{ testFilterBase }
 
-func (f bodySuffixFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f bodySuffixFilter) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
 	x.AddBodyFilter(f)
 	return filter.Continue
@@ -266,7 +266,7 @@ func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) 
 
 type bodyReplacer struct{ testFilterBase }
 
-func (f bodyReplacer) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 	return filter.Continue
@@ -278,14 +278,14 @@ func (f bodyReplacer) Response(x *filter.Exchange) {
 
 type responseReplacer struct{ testFilterBase }
 
-func (responseReplacer) Request(*filter.Exchange) filter.FilterChainAction { return filter.Continue }
+func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
 func (responseReplacer) Response(x *filter.Exchange) {
-	x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, Body: "tea", ResponseCodeDetails: "no_coffee"})
+	x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, Body: "tea", Details: "no_coffee"})
 }
 
 type bodyDelayingFilter struct{ testFilterBase }
 
-func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f bodyDelayingFilter) Request(x *filter.Exchange) filter.Action {
 	f.delayBody(x, &x.Request.Fields)
 	return filter.Continue
 }
@@ -328,13 +328,13 @@ func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 // alwaysRateLimitFilter is a filter that rejects every request with a 429.
 type alwaysRateLimitFilter struct{ testFilterBase }
 
-func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	return x.SendLocalReply(filter.Reply{Status: http.StatusTooManyRequests, ResponseCodeDetails: "limited"})
+func (alwaysRateLimitFilter) Request(x *filter.Exchange) filter.Action {
+	return x.SendLocalReply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
 }
 
 type failingResponseBodyFilter struct{ testFilterBase }
 
-func (failingResponseBodyFilter) Request(*filter.Exchange) filter.FilterChainAction {
+func (failingResponseBodyFilter) Request(*filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (failingResponseBodyFilter) Response(x *filter.Exchange) {
@@ -343,7 +343,7 @@ func (failingResponseBodyFilter) Response(x *filter.Exchange) {
 
 type failingRequestBodyFilter struct{ testFilterBase }
 
-func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(f)
 	return filter.Continue
 }
@@ -356,7 +356,7 @@ func (failingRequestBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte,
 
 type bodySizeTrailerFilter struct{ testFilterBase }
 
-func (bodySizeTrailerFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (bodySizeTrailerFilter) Request(x *filter.Exchange) filter.Action {
 	x.AddBodyFilter(new(byteCountingBodyFilter))
 	return filter.Continue
 }
@@ -378,7 +378,7 @@ func (c *byteCountingBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte
 
 type bodyPassthroughFilter struct{ testFilterBase }
 
-func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f bodyPassthroughFilter) Request(x *filter.Exchange) filter.Action {
 	f.Response(x)
 	return filter.Continue
 }
@@ -392,7 +392,7 @@ func (bodyPassthroughFilter) Response(x *filter.Exchange) {
 // to the response code details.
 type requestEndMarkerFilter struct{ testFilterBase }
 
-func (requestEndMarkerFilter) Request(*filter.Exchange) filter.FilterChainAction {
+func (requestEndMarkerFilter) Request(*filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (requestEndMarkerFilter) Finish(x *filter.Exchange) {

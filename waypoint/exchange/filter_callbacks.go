@@ -42,22 +42,22 @@ func (e *exchange) HasBody() bool {
 	if e.x.Response != nil {
 		return !e.noResponseBody
 	}
-	return !e.requestHasNoBody
+	return !e.noRequestBody
 }
 
-// currentBodyFilterChain returns the body filter chain of the message that the
+// activeBodyFilters returns the body filter chain of the message that the
 // filters are processing, which is the response if there is one and the request
 // otherwise.
-func (e *exchange) currentBodyFilterChain() *bodyFilterChain {
+func (e *exchange) activeBodyFilters() *bodyFilterChain {
 	if e.x.Response != nil {
-		return e.responseBodyFilterChain()
+		return e.ensureResponseFilters()
 	}
 	return &e.fwd.body.bodyFilterChain
 }
 
 func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
 	if e.HasBody() {
-		p := e.currentBodyFilterChain()
+		p := e.activeBodyFilters()
 		p.filters = append(p.filters, b)
 	}
 }
@@ -84,12 +84,12 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 		return nil, false, errRequestAborted
 	}
 	defer e.fwd.deadlines.onAbort(nil)
-	defer e.fwd.deadlines.markCachedClockStale()
+	defer e.fwd.deadlines.markClockStale()
 	err = e.fwd.body.readAhead(e.fwd.body.source(), limit, e.budget(), func(n int, _ error) {
 		if !e.fwd.body.hasReplacementBody() {
 			e.fwd.rec.BytesReceived += uint64(n)
 		}
-		e.fwd.deadlines.markStreamActivity()
+		e.fwd.deadlines.markActivity()
 	})
 	if err != nil {
 		e.fwd.body.recordReadError(err)
@@ -106,17 +106,17 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 // timed out.
 var errRequestAborted = errors.New("client is no longer waiting for the response")
 
-// responseBodyFilterChain returns the body filter chain of the response. It is
+// ensureResponseFilters returns the body filter chain of the response. It is
 // allocated on first use, because few responses need it.
-func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
+func (e *exchange) ensureResponseFilters() *bodyFilterChain {
 	if e.responseFilters == nil {
 		e.responseFilters = &bodyFilterChain{}
 	}
 	// A local reply's body is complete.
-	if e.optionalState != nil && e.optionalState.pendingLocalReplyBody != "" {
+	if e.optional != nil && e.optional.replyBody != "" {
 		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
-			e.optionalState.pendingLocalReplyBody...), true
-		e.optionalState.pendingLocalReplyBody = ""
+			e.optional.replyBody...), true
+		e.optional.replyBody = ""
 	}
 	return e.responseFilters
 }
@@ -124,15 +124,15 @@ func (e *exchange) responseBodyFilterChain() *bodyFilterChain {
 // readResponseBody implements ReadBody while the filters are processing the
 // response headers.
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
-	p := e.responseBodyFilterChain()
+	p := e.ensureResponseFilters()
 	if p.readErr == nil {
-		from := p.replacedOrOriginalBody(e.fwd.lease.Stream)
+		from := p.currentBody(e.fwd.lease.Stream)
 		p.readErr = p.readAhead(from, limit, e.budget(), func(n int, err error) {
 			if !p.hasReplacementBody() {
 				e.fwd.rec.UpstreamWireBytesReceived += uint64(n)
 			}
-			e.fwd.deadlines.markStreamActivity()
-			e.fwd.deadlines.markCachedClockStale()
+			e.fwd.deadlines.markActivity()
+			e.fwd.deadlines.markClockStale()
 			if err == io.EOF {
 				e.recordResponseEnd(from.Trailer())
 			}
@@ -149,21 +149,21 @@ func (e *exchange) Trailer() *header.Fields {
 	if !e.HasBody() {
 		return nil
 	}
-	return e.currentBodyFilterChain().trailer
+	return e.activeBodyFilters().trailer
 }
 
 func (e *exchange) OnEnd(f func()) {
-	r := e.getOrAllocRarelyUsedState()
+	r := e.ensureOptional()
 	r.endCallbacks = append(r.endCallbacks, f)
 }
 
 func (e *exchange) TryReserveMemory(n int) bool {
-	held := &e.getOrAllocRarelyUsedState().heldByFilters
+	held := &e.ensureOptional().heldByFilters
 	return held.resize(e.budget(), held.bytes+n)
 }
 
 func (e *exchange) NewReservation() *filter.MemoryReservation {
-	r := filter.NewMemoryReservation(e.budget())
+	r := filter.NewReservation(e.budget())
 	e.OnEnd(r.Close)
 	return r
 }

@@ -17,7 +17,7 @@ import (
 // with [filter.Callbacks.TakeBody]. If several filters take the body, each
 // reads the output of the previous one.
 type filterOwnedBody struct {
-	readersGivenToFilters []*filterBodyReader
+	readers []*filterBodyReader
 	// replacementBody is the body to send instead. It is nil until a filter
 	// calls SetBodySource.
 	replacementBody filter.BodySource
@@ -38,9 +38,9 @@ type filterBodyReader struct {
 	bytesReadFromSource uint64 // bytes read from src
 }
 
-// errBodyReadAfterEnd is returned when a filter tries to read a body after the
+// errReadAfterEnd is returned when a filter tries to read a body after the
 // proxy has finished with the request or response that the body belongs to.
-var errBodyReadAfterEnd = errors.New("message has already ended")
+var errReadAfterEnd = errors.New("message has already ended")
 
 // takeBody hands the body over to a filter, and returns the reader for that
 // filter to use. The reader takes over the buffered bytes and the body filters
@@ -48,7 +48,7 @@ var errBodyReadAfterEnd = errors.New("message has already ended")
 // stream.
 func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filterBodyReader {
 	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead}
-	p.readErr = p.applyNewFiltersToBuffer()
+	p.readErr = p.applyNewFilters()
 	t.bodyFilterChain = *p
 	t.detached = nil
 	if p.trailer != nil { // the trailers may point into p
@@ -60,7 +60,7 @@ func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filter
 	} else if p.detached.replacementBody != nil {
 		t.unbufferedSource, t.afterEachRead = p.detached.replacementBody, func() {}
 	}
-	p.detached.readersGivenToFilters = append(p.detached.readersGivenToFilters, t)
+	p.detached.readers = append(p.detached.readers, t)
 	return t
 }
 
@@ -80,7 +80,7 @@ func (t *filterBodyReader) Read(p []byte) (_ int, readErr error) {
 	for {
 		switch {
 		case t.closed.Load():
-			return 0, errBodyReadAfterEnd
+			return 0, errReadAfterEnd
 		case t.readErr != nil:
 			return 0, t.readErr
 		case len(t.buffered) > 0:
@@ -154,16 +154,16 @@ func (d *filterOwnedBody) closeAllReaders() (read uint64) {
 	if d == nil {
 		return 0
 	}
-	for _, t := range d.readersGivenToFilters {
+	for _, t := range d.readers {
 		t.Close()
 	}
 	if d.replacementBody != nil {
 		d.replacementBody.Close()
 	}
-	if len(d.readersGivenToFilters) > 0 {
-		read = d.readersGivenToFilters[0].bytesReadFromSource
+	if len(d.readers) > 0 {
+		read = d.readers[0].bytesReadFromSource
 	}
-	d.readersGivenToFilters = nil
+	d.readers = nil
 	return read
 }
 
@@ -171,10 +171,10 @@ func (d *filterOwnedBody) closeAllReaders() (read uint64) {
 // read all of it from the client or upstream. It returns true if no filter has
 // taken the body.
 func (d *filterOwnedBody) hasSourceReachedEOF() bool {
-	if len(d.readersGivenToFilters) == 0 {
+	if len(d.readers) == 0 {
 		return true
 	}
-	t := d.readersGivenToFilters[0]
+	t := d.readers[0]
 	if !t.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
@@ -188,26 +188,26 @@ func (p *bodyFilterChain) hasReplacementBody() bool {
 	return p.detached != nil && p.detached.replacementBody != nil
 }
 
-// replacedOrOriginalBody returns the reader for the body to forward. If a
-// filter has replaced the body, the result is the replacement. Otherwise it is
-// the argument peer, the client's or upstream's stream with the original body.
-func (p *bodyFilterChain) replacedOrOriginalBody(peer message.Stream) bodyReader {
+// currentBody returns the reader for the body to forward. If a filter has
+// replaced the body, the result is the replacement. Otherwise it is the
+// argument peer, the client's or upstream's stream with the original body.
+func (p *bodyFilterChain) currentBody(peer message.Stream) bodyReader {
 	if p.hasReplacementBody() {
 		return p.detached.replacementBody
 	}
 	return peer
 }
 
-// isFilterOrMemoryError reports whether the body read error err was caused by a
-// filter or a lack of memory, rather than by the client or upstream that sends
-// the body. p may be nil.
-func (p *bodyFilterChain) isFilterOrMemoryError(err error) bool {
+// isLocalError reports whether the body read error err was caused by a filter
+// or a lack of memory, rather than by the client or upstream that sends the
+// body. p may be nil.
+func (p *bodyFilterChain) isLocalError(err error) bool {
 	if p == nil {
 		return false
 	}
 	d := p.detached
 	return p.filterFailed || errors.Is(err, errNoMemory) ||
-		d != nil && len(d.readersGivenToFilters) > 0 && !d.readersGivenToFilters[0].sourceReadFailed.Load()
+		d != nil && len(d.readers) > 0 && !d.readers[0].sourceReadFailed.Load()
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].
@@ -231,7 +231,7 @@ func (e *exchange) TakeBody() filter.BodySource {
 		down := e.downstream
 		return e.fwd.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.fwd.deadlines.storeActivityTime)
 	}
-	p := e.responseBodyFilterChain()
+	p := e.ensureResponseFilters()
 	if p.complete {
 		return p.takeBody(nil, nil)
 	}
@@ -241,14 +241,14 @@ func (e *exchange) TakeBody() filter.BodySource {
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
 func (e *exchange) SetBodySource(s filter.BodySource) {
-	e.currentBodyFilterChain().detached.replacementBody = s
+	e.activeBodyFilters().detached.replacementBody = s
 }
 
 // SetBody implements [filter.Callbacks.SetBody].
 func (e *exchange) SetBody(b []byte) {
 	if e.x.Response == nil {
-		if e.requestHasNoBody {
-			e.requestHasNoBody, e.fwd.body.none, e.fwd.body.complete = false, false, true
+		if e.noRequestBody {
+			e.noRequestBody, e.fwd.body.none, e.fwd.body.complete = false, false, true
 		}
 		e.fwd.body.recordReadError(e.fwd.body.replaceBody(b, e.budget()))
 		return
@@ -256,7 +256,7 @@ func (e *exchange) SetBody(b []byte) {
 	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
 		return
 	}
-	p := e.responseBodyFilterChain()
+	p := e.ensureResponseFilters()
 	if e.noResponseBody {
 		e.noResponseBody, p.complete = false, true
 	}
@@ -269,7 +269,7 @@ func (p *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
 		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
-	err := p.applyNewFiltersToBuffer()
+	err := p.applyNewFilters()
 	p.buffered, p.filtersApplied = b, len(p.filters)
 	return cmp.Or(err, p.reserveBuffer(budget))
 }

@@ -20,9 +20,9 @@ import (
 
 // forwardRequest routes the request and carries out the route's action. It
 // returns a handler if the request opened a tunnel.
-func (e *exchange) forwardRequest() ConnectTunnelHandler {
+func (e *exchange) forwardRequest() TunnelHandler {
 	r := e.matchRoute()
-	e.acceptedByAllFilters = true
+	e.accepted = true
 	switch {
 	case e.sendRouteLocalReply(r):
 	case r.Forward.TerminatesConnect && e.fwd.req.Method == http.MethodConnect:
@@ -44,20 +44,20 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 		e.failClosed(r.ConfigErr)
 	case r.Redirect != nil:
 		e.checkRedirectLoop(r.Redirect.Status)
-		e.sendRedirectOrDirectResponse(endReasonRedirect, r.Redirect.Status, "", r.Redirect.Location(&e.fwd.req))
+		e.respondDirectly(endReasonRedirect, r.Redirect.Status, "", r.Redirect.Location(&e.fwd.req))
 	case r.Direct != nil:
-		e.sendRedirectOrDirectResponse(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
+		e.respondDirectly(endReasonDirectResponse, r.Direct.Status, r.Direct.Body,
 			r.Direct.Location(&e.fwd.req))
 	case e.routeForbidsUpgrade(r.Forward):
-		e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(e.fwd.req.Upgrade))
+		e.sendLocalReply(endReasonUpgradeRejected.explainedReply(e.fwd.req.Upgrade))
 	default:
 		return false
 	}
 	return true
 }
 
-// sendRedirectOrDirectResponse sends a route's redirect or direct response.
-func (e *exchange) sendRedirectOrDirectResponse(k *requestEndReason, status int, body, location string) {
+// respondDirectly sends a route's redirect or direct response.
+func (e *exchange) respondDirectly(k *endReason, status int, body, location string) {
 	a := k.localReply()
 	a.Status, a.Body = status, body
 	if location != "" {
@@ -71,12 +71,12 @@ func (e *exchange) sendRedirectOrDirectResponse(k *requestEndReason, status int,
 func (e *exchange) matchRoute() *route.Route {
 	if !e.routed {
 		e.routed = true
-		if e.httpConnManager.Routes == nil {
+		if e.hcm.Routes == nil {
 			return nil
 		}
 		e.fwd.rec.Routings++
 		// TLS listeners accept only clients with a verified certificate.
-		e.fwd.route = e.httpConnManager.Routes.Match(&route.Request{
+		e.fwd.route = e.hcm.Routes.Match(&route.Request{
 			Head: &e.fwd.req, Metadata: e.x.Metadata.Get, HasClientCert: e.x.Conn.TLS,
 		})
 		if r := e.fwd.route; r != nil {
@@ -100,7 +100,7 @@ func (e *exchange) recordDestination(r *route.Route) {
 	}
 	name := e.clusterName(r)
 	e.fwd.rec.UpstreamCluster = name
-	if e.fwd.cluster = e.fwd.env.Clusters.Get(name); e.fwd.cluster == nil {
+	if e.fwd.cluster = e.fwd.proxy.Clusters.Get(name); e.fwd.cluster == nil {
 		return
 	}
 	e.fwd.rec.UpstreamClusterAlt = e.fwd.cluster.Config().AltStatName
@@ -142,18 +142,18 @@ func (e *exchange) resolveCluster(r *route.Route) bool {
 // terminateConnect opens a tunnel to an internal listener (upgrade_configs
 // CONNECT with connect_config). The response is sent before any upstream is
 // dialed, so later failures appear inside the tunnel.
-func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
+func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	if !e.resolveCluster(r) {
 		return nil
 	}
-	if _, ok := e.downstream.(tunnelCapableStream); !ok {
+	if _, ok := e.downstream.(tunnelStream); !ok {
 		e.failClosed(errors.New("CONNECT is not supported over this protocol"))
 		return nil
 	}
-	var handler ConnectTunnelHandler
+	var handler TunnelHandler
 	noDestination := endReasonNoService.localReply()
 	if to := e.fwd.cluster.Config().InternalListener; to != nil {
-		if handler = e.fwd.env.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
+		if handler = e.fwd.proxy.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
 			noDestination.Cause, noDestination.Reason = failures.RefusedConfig, to.ConfigErr.Error()
 		}
 	}
@@ -165,7 +165,7 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 	e.fwd.resp.Status = http.StatusOK
 	e.fwd.rec.ResponseCodeDetails = "via_upstream"
 	e.fwd.rec.Attempts, e.fwd.rec.UpstreamHost, e.fwd.rec.Link = 1,
-		internalHostPrefix+e.fwd.cluster.Config().InternalListener.Name+"/", connInfoForInternalListener
+		internalHostPrefix+e.fwd.cluster.Config().InternalListener.Name+"/", internalConn
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
 	if !e.runResponseFilters(&e.fwd.resp, true) {
@@ -185,18 +185,18 @@ func (e *exchange) terminateConnect(r *route.Route) ConnectTunnelHandler {
 // "envoy://LISTENER/", as in Envoy.
 const internalHostPrefix = "envoy://"
 
-// connInfoForInternalListener is the upstream connection that is logged for a
-// CONNECT request routed to an internal listener. It matches what Envoy logs.
-var connInfoForInternalListener = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
+// internalConn is the upstream connection that is logged for a CONNECT request
+// routed to an internal listener. It matches what Envoy logs.
+var internalConn = &telemetry.UpstreamConn{LocalText: "envoy://internal_client_address/"}
 
-// A tunnelCapableStream is a stream that can be converted to a tunnel.
-type tunnelCapableStream interface{ AsTunnelConn() message.TransportConn }
+// A tunnelStream is a stream that can be converted to a tunnel.
+type tunnelStream interface{ AsTunnelConn() message.TransportConn }
 
 // proxyWithRetries sends the request upstream and forwards the response,
 // retrying as the retry policy allows.
 func (e *exchange) proxyWithRetries(r *route.Route) {
 	f := r.Forward
-	if !e.resolveCluster(r) || len(e.httpConnManager.StrictHeaders) > 0 && e.rejectInvalidEnvoyHeader() ||
+	if !e.resolveCluster(r) || len(e.hcm.StrictHeaders) > 0 && e.rejectEnvoyHeader() ||
 		e.fwd.cluster.Config().DropFraction > 0 && e.dropForOverload() {
 		return
 	}
@@ -204,27 +204,27 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 	total, perTry := e.effectiveTimeouts(f)
 	e.setTimeoutHeaders(f, total, perTry)
 	e.rewriteRequest(r)
-	e.fwd.retry.disableIfNotRetriable(&e.fwd.req)
+	e.fwd.retry.checkRetriable(&e.fwd.req)
 	if len(f.Mirrors) > 0 {
 		e.startMirrors(f)
 	}
 	if total > 0 {
 		e.fwd.deadlines.routeLimit = total
-		if e.requestHasNoBody {
+		if e.noRequestBody {
 			e.fwd.deadlines.markRequestComplete(e.fwd.deadlines.elapsed())
 		}
 		defer e.fwd.deadlines.stopRouteTimeout()
 	}
 	e.fwd.deadlines.applyRouteTimeouts(f)
-	pick := e.newLoadBalancerContext(f)
-	e.fwd.connPoolKey = e.fwd.cluster.ConnPoolKeyForRequest(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+	pick := e.pickContext(f)
+	e.fwd.poolKey = e.fwd.cluster.RequestPoolKey(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 	timeoutStart := e.fwd.deadlines.requestDuration() // 0 until the whole request has arrived
 	for e.fwd.deadlines.perTryTimeout = perTry; ; e.fwd.attemptIndex++ {
-		isRetry := e.fwd.retry.holdsRetrySlot
-		e.fwd.retry.holdsRetrySlot = false
-		failed := e.runUpstreamAttempt(&pick)
+		isRetry := e.fwd.retry.holdsSlot
+		e.fwd.retry.holdsSlot = false
+		failed := e.runAttempt(&pick)
 		for moves := 0; failed != nil && failed.endpointUnresponsive && moves < cluster.MaxHostReselections; moves++ {
-			failed = e.runUpstreamAttempt(&pick)
+			failed = e.runAttempt(&pick)
 		}
 		if isRetry {
 			e.fwd.cluster.EndRetry()
@@ -239,23 +239,23 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 		e.recordRetriedAttempt(failed)
 		if e.fwd.attemptIndex == 0 {
 			// The retry overwrites it.
-			e.getOrAllocRarelyUsedState().firstAttemptStart = e.fwd.rec.Timing.PoolWait
+			e.ensureOptional().firstAttemptStart = e.fwd.rec.Timing.PoolWait
 		}
 		timeoutStart = cmp.Or(timeoutStart, e.fwd.deadlines.requestDuration())
 		left := total
 		// A request that is resent because its connection was closed is unchanged.
-		if total > 0 && timeoutStart > 0 && e.fwd.retry.holdsRetrySlot {
+		if total > 0 && timeoutStart > 0 && e.fwd.retry.holdsSlot {
 			left = max(total-max(e.fwd.deadlines.elapsed()-timeoutStart, 0), 1)
 		}
 		e.setTimeoutHeaders(f, left, perTry)
 		if r.VirtualHost != nil && r.VirtualHost.SendTimeoutRetryHeader {
 			// Envoy treats the cluster's max_stream_duration as a reset.
-			timedOut := failed.hasFlag(reasonIsTimeout) && failed.requestEndReason != endReasonUpstreamMaxDuration
-			e.fwd.req.Fields.SetByLowercaseName("x-envoy-is-timeout-retry", strconv.FormatBool(timedOut))
+			timedOut := failed.hasFlag(reasonIsTimeout) && failed.endReason != endReasonUpstreamMaxDuration
+			e.fwd.req.Fields.SetByName("x-envoy-is-timeout-retry", strconv.FormatBool(timedOut))
 		}
 	}
 	// The retry was allowed, but the client disconnected before it started.
-	if e.fwd.retry.holdsRetrySlot {
+	if e.fwd.retry.holdsSlot {
 		e.fwd.cluster.EndRetry()
 	}
 	if !e.fwd.body.none {
@@ -269,11 +269,11 @@ func (e *exchange) proxyWithRetries(r *route.Route) {
 // clients before 1.24 fail at the sixth.
 const maxInterimResponses = 5
 
-// runUpstreamAttempt makes one upstream attempt. It picks an endpoint, gets a
-// stream from the connection pool, sends the request and waits for the response
+// runAttempt makes one upstream attempt. It picks an endpoint, gets a stream
+// from the connection pool, sends the request and waits for the response
 // headers. It returns nil if it has forwarded a response to the client, even if
 // only in part.
-func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemptFailure {
+func (e *exchange) runAttempt(pick *cluster.PickContext) *failure {
 	host, f := e.fwd.pickHost(pick)
 	if f != nil {
 		return f
@@ -290,20 +290,20 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		e.fwd.lease.Release()
 	}()
 	clientAborted, expired := e.fwd.deadlines.attachUpstream(up)
-	defer e.fwd.deadlines.unregisterUpstreamStream()
+	defer e.fwd.deadlines.detachUpstream()
 	if clientAborted {
 		expired = endReasonDownstreamAborted
 	}
-	if expired == nil && e.recheck.chainResolver != nil {
-		// This must follow attachUpstream, after which
-		// HTTPProxy.RecheckInFlightRequests sees the request.
-		if chain, tunnel := e.recheck.chainResolver.RecheckFilterChain(); chain != e.chain || tunnel.Action != recheck.Keep {
-			expired = e.checkStillAllowedBeforeSending(chain, tunnel)
+	if expired == nil && e.recheck.chains != nil {
+		// This must follow attachUpstream, after which Proxy.Recheck sees the
+		// request.
+		if chain, tunnel := e.recheck.chains.RecheckChain(); chain != e.chain || tunnel.Action != recheck.Keep {
+			expired = e.recheckBeforeSend(chain, tunnel)
 		}
 	}
 	if expired != nil {
 		up.Reset(message.Cancel)
-		return &upstreamAttemptFailure{requestEndReason: expired}
+		return &failure{endReason: expired}
 	}
 	if e.fwd.deadlines.perTryTimeout > 0 {
 		e.fwd.deadlines.armPerTryTimeout()
@@ -327,60 +327,59 @@ func (e *exchange) runUpstreamAttempt(pick *cluster.PickContext) *upstreamAttemp
 		// The client has disconnected.
 		if e.writeHead(&e.fwd.resp, false) != nil || e.downstream.Flush() != nil {
 			up.Reset(message.Cancel)
-			return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
+			return &failure{endReason: endReasonDownstreamAborted}
 		}
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.fwd.retry.retryOn, e.fwd.retry.maxRetries, e.fwd.retry.disallowTransparentRetry = 0, 0, true
+		e.fwd.retry.retryOn, e.fwd.retry.maxRetries, e.fwd.retry.noTransparentRetry = 0, 0, true
 	}
 	if f != nil {
 		return f
 	}
 	e.fwd.recordResponse()
-	e.gotORCAReportInHeaders = e.fwd.lease.Host.RecordLoadReport(&e.fwd.resp.Fields)
+	e.gotLoadReport = e.fwd.lease.Host.RecordLoadReport(&e.fwd.resp.Fields)
 	if e.shouldRetryResponse(&e.fwd.resp) {
 		e.fwd.retry.retryAfterDelay = e.fwd.retry.policy.ResetDelay(&e.fwd.resp, time.Now())
 		if !end {
 			up.Reset(message.Cancel)
 		}
-		return &upstreamAttemptFailure{requestEndReason: endReasonRetriableResponse}
+		return &failure{endReason: endReasonRetriableResponse}
 	}
 	e.forwardResponse(up, end)
 	return nil
 }
 
-// newLoadBalancerContext returns the request attributes for load balancing. All
-// attempts use the hash that is computed for the first one.
-func (e *exchange) newLoadBalancerContext(f *route.Forward) cluster.PickContext {
+// pickContext returns the request attributes for load balancing. All attempts
+// use the hash that is computed for the first one.
+func (e *exchange) pickContext(f *route.Forward) cluster.PickContext {
 	p := cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.fwd.req.Authority}
 	if f.Retry != nil {
-		p.MaxHostSelectionRetries = f.Retry.MaxHostPicks
+		p.MaxRepicks = f.Retry.MaxHostPicks
 	}
 	if len(f.HashPolicies) > 0 {
 		p.Hash, p.HasHash = f.Hash(&e.fwd.req, e.fwd.rec.DownstreamRemote.Addr(), func(h *route.HashPolicy) string {
 			v := route.CookieValue(e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
-			e.getOrAllocRarelyUsedState().hashCookies = append(e.getOrAllocRarelyUsedState().hashCookies,
-				h.SetCookie(v))
+			e.ensureOptional().hashCookies = append(e.ensureOptional().hashCookies, h.SetCookie(v))
 			return v
 		})
 	}
 	return p
 }
 
-// rejectInvalidEnvoyHeader rejects the request if a header listed in
+// rejectEnvoyHeader rejects the request if a header listed in
 // strict_check_headers has an invalid value, and reports whether it did. The
 // client's x-envoy-* headers have already been removed, so only a filter can
 // have set such a header.
-func (e *exchange) rejectInvalidEnvoyHeader() bool {
-	for _, name := range e.httpConnManager.StrictHeaders {
+func (e *exchange) rejectEnvoyHeader() bool {
+	for _, name := range e.hcm.StrictHeaders {
 		v, ok := e.fwd.req.Fields.Get(name)
 		if !ok || isValidEnvoyHeader(name, v) {
 			continue
 		}
-		r := endReasonStrictHeaderCheck.newLocalReplyWithExplanation("a filter set header " + name + " to an invalid value")
-		r.Body, r.ResponseCodeDetails = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
-			r.ResponseCodeDetails+"{"+name+"}"
+		r := endReasonStrictHeaderCheck.explainedReply("a filter set header " + name + " to an invalid value")
+		r.Body, r.Details = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
+			r.Details+"{"+name+"}"
 		e.sendLocalReply(r)
 		return true
 	}
@@ -414,7 +413,7 @@ func (e *exchange) dropForOverload() bool {
 	if drop >= 1 {
 		r, header = endReasonUnconditionalDrop.localReply(), "x-envoy-unconditional-drop-overload"
 	}
-	if !e.httpConnManager.SuppressEnvoyHeaders {
+	if !e.hcm.SuppressEnvoyHeaders {
 		r.Headers = []string{header, "true"}
 	}
 	e.sendLocalReply(r)
@@ -425,7 +424,7 @@ func (e *exchange) dropForOverload() bool {
 // the tracing headers.
 func (e *exchange) rewriteRequest(r *route.Route) {
 	r.ApplyRequest(&e.fwd.req, e.weightedCluster, &e.fwd.rec)
-	if e.httpConnManager.Tracer != nil {
+	if e.hcm.Tracer != nil {
 		e.span.Inject((*traceCarrier)(&e.fwd.req))
 	}
 }

@@ -23,20 +23,20 @@ import (
 func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	h := &e.fwd.resp
 	since := e.fwd.deadlines.elapsed()
-	e.fwd.deadlines.markStreamActivity()
+	e.fwd.deadlines.markActivity()
 	e.fwd.deadlines.stopRequestTimeout()
 	if !e.fwd.body.none {
 		e.fwd.body.discard()
 	}
 	e.recordResponseHeaders(h, since, end)
 	e.fwd.rec.ResponseCodeDetails = cmp.Or(e.fwd.rec.ResponseCodeDetails, "via_upstream")
-	if e.optionalState != nil {
-		for _, c := range e.optionalState.hashCookies {
+	if e.optional != nil {
+		for _, c := range e.optional.hashCookies {
 			h.Fields.Append("set-cookie", c)
 		}
 	}
 	e.recordGRPCStatus(&h.Fields)
-	if !e.httpConnManager.SuppressEnvoyHeaders {
+	if !e.hcm.SuppressEnvoyHeaders {
 		var serviceTime time.Duration
 		if sent := e.fwd.deadlines.requestDuration(); sent > 0 {
 			serviceTime = max(since-sent, 0)
@@ -55,9 +55,9 @@ func (e *exchange) forwardResponse(up message.Stream, end bool) {
 	if !proceed {
 		up.Reset(message.Cancel)
 		// The end of the drain time interrupted the filter.
-		if e.fwd.deadlines.whichTimeoutExpired() == endReasonConfigChanged {
-			e.x.TakePendingLocalReply()
-			e.denyOrResetAfterConfigChange()
+		if e.fwd.deadlines.expiredTimeout() == endReasonConfigChanged {
+			e.x.TakeReply()
+			e.endAfterRecheck()
 			return
 		}
 		e.sendReplacementReply()
@@ -111,12 +111,12 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !e.sendBufferedResponse(up) {
 			return
 		}
-		from, maxSize = e.responseFilters.replacedOrOriginalBody(up), e.responseFilters.maxChunkSize()
+		from, maxSize = e.responseFilters.currentBody(up), e.responseFilters.maxChunkSize()
 	}
 	blocks, _ := from.(message.ZeroCopyReader)
 	for {
 		if long && blocks != nil {
-			e.fwd.deadlines.markCachedClockStale()
+			e.fwd.deadlines.markClockStale()
 			if p, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
 				if !e.forwardChunk(p, up) {
 					return
@@ -129,7 +129,7 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 		if !complete || !whole {
 			// The request blocks for more data, or has blocked while writing to
 			// the client.
-			e.fwd.deadlines.markCachedClockStale()
+			e.fwd.deadlines.markClockStale()
 		}
 		whole = complete
 		// Flush the headers now, because the body may be slow to start, as with
@@ -202,7 +202,7 @@ func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
 // read ahead. It returns false if that was the whole body or if sending failed.
 func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
 	p := e.responseFilters
-	if err := p.applyNewFiltersToBuffer(); err != nil {
+	if err := p.applyNewFilters(); err != nil {
 		e.abortResponse(err)
 		return false
 	}
@@ -226,12 +226,12 @@ func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 	if e.fwd.rec.Timing.UpstreamFirstBody == 0 {
 		e.fwd.rec.Timing.UpstreamFirstBody = telemetry.At(e.fwd.deadlines.elapsed())
 		if e.fwd.resp.Status == http.StatusBadRequest && diagnosis.IsTLSRequiredResponse(p) {
-			t := e.getOrAllocRarelyUsedState()
+			t := e.ensureOptional()
 			t.cause, t.status, t.reason = failures.WrongProtocol, e.fwd.resp.Status, "TLS"
 		}
 	}
 	e.fwd.rec.UpstreamWireBytesReceived += uint64(len(p))
-	e.fwd.deadlines.markStreamActivity()
+	e.fwd.deadlines.markActivity()
 	if e.responseFilters != nil && len(e.responseFilters.filters) > 0 {
 		var err error
 		if p, err = e.responseFilters.runFilters(0, p, nil); err != nil {
@@ -267,7 +267,7 @@ func (e *exchange) finishResponseBody(from bodyReader) {
 func (e *exchange) closeResponse(trailer *header.Fields) {
 	if trailer != nil {
 		e.fwd.rec.ResponseTrailers = trailer
-		e.fwd.rec.HeaderBytesSent += headerNamesAndValuesSize(trailer)
+		e.fwd.rec.HeaderBytesSent += fieldsSize(trailer)
 	}
 	if e.downstream.CloseWrite(trailer) == nil {
 		e.phase = phaseComplete
@@ -297,8 +297,7 @@ func (e *exchange) switchProtocols(up message.Stream) {
 		// Envoy logs every HTTP/1.1 WebSocket close as a message that was cut
 		// short.
 		if up.Version() != message.HTTP2 {
-			e.recordFlagAndDetails(endReasonConnTerminated.responseFlag,
-				endReasonConnTerminated.formatMidResponseResetDetails())
+			e.recordReason(endReasonConnTerminated.responseFlag, endReasonConnTerminated.lateResetDetails())
 		}
 		// The endpoint may still be reading, because a WebSocket server closes
 		// its side first (RFC 6455, 7.1.1).
@@ -342,27 +341,27 @@ func (e *exchange) addStandardHeaders(h *message.Head) {
 		} else {
 			now = time.Now()
 		}
-		h.Fields.AppendByID(header.Date, e.fwd.env.dateHeaderCache.get(now))
+		h.Fields.AppendByID(header.Date, e.fwd.proxy.date.get(now))
 	}
-	if r := e.fwd.route; r != nil && e.httpConnManager.Tracer != nil && e.spanNameFromGateway == "" && r.Operation != "" &&
+	if r := e.fwd.route; r != nil && e.hcm.Tracer != nil && e.gatewaySpanName == "" && r.Operation != "" &&
 		r.PropagateOperation {
 		h.Fields.Set(header.XEnvoyDecoratorOperation, r.Operation)
 	}
-	if e.httpConnManager.ReturnRequestID && e.fwd.req.Fields.Has(header.XRequestID) {
+	if e.hcm.ReturnRequestID && e.fwd.req.Fields.Has(header.XRequestID) {
 		h.Fields.Set(header.XRequestID, e.fwd.req.Fields.Value(header.XRequestID))
 	}
 }
 
 // setServerHeader applies server_header_transformation to h.
 func (e *exchange) setServerHeader(h *message.Head) {
-	switch e.httpConnManager.ServerHeader {
+	switch e.hcm.ServerHeader {
 	case hcmv3.HttpConnectionManager_PASS_THROUGH:
 	case hcmv3.HttpConnectionManager_APPEND_IF_ABSENT:
 		if !h.Fields.Has(header.Server) {
-			h.Fields.AppendByID(header.Server, e.httpConnManager.ServerName)
+			h.Fields.AppendByID(header.Server, e.hcm.ServerName)
 		}
 	default:
-		h.Fields.Set(header.Server, e.httpConnManager.ServerName)
+		h.Fields.Set(header.Server, e.hcm.ServerName)
 	}
 }
 
@@ -374,8 +373,8 @@ func (e *exchange) setAttemptCount(h *message.Head) {
 	}
 }
 
-// A dateHeaderCache caches the Date header value for the current second, so
-// that it is not formatted for every response.
+// A date caches the Date header value for the current second, so that it is not
+// formatted for every response.
 type dateHeaderCache struct {
 	last atomic.Pointer[cachedDate]
 }

@@ -95,7 +95,7 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			const each = 30 * time.Millisecond
 			e := &exchange{
 				requestState: requestState{
-					httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
+					hcm: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
 				},
 			}
 			e.fwd.deadlines.start = time.Now()
@@ -137,7 +137,7 @@ func (s *fakeUnbufferedUpstreamStream) Read(p []byte) (int, error) {
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
 	e, up := &exchange{
-		requestState: requestState{httpConnManager: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
+		requestState: requestState{hcm: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
 	},
 		&fakeUnbufferedUpstreamStream{remainingBytes: size}
 	e.copyResponseBody(up)

@@ -17,17 +17,17 @@ import (
 // because the setting may change while a connection is open.
 type headerUnderscoreFilter struct{ rejectsRequest bool }
 
-// checkHeaderNameUnderscores drops or rejects request headers with an
-// underscore in their name, and adds a body filter that does the same for the
-// trailers. It returns false if it has rejected the request.
-func (e *exchange) checkHeaderNameUnderscores() bool {
-	u := headerUnderscoreFilter{rejectsRequest: e.httpConnManager.RejectUnderscores}
+// checkUnderscores drops or rejects request headers with an underscore in their
+// name, and adds a body filter that does the same for the trailers. It returns
+// false if it has rejected the request.
+func (e *exchange) checkUnderscores() bool {
+	u := headerUnderscoreFilter{rejectsRequest: e.hcm.RejectUnderscores}
 	if u.apply(&e.fwd.req.Fields) {
 		e.AddBodyFilter(u)
 		return true
 	}
 	if e.downstream.Version() == message.HTTP2 { // Envoy resets the stream without a reply
-		e.fwd.env.Stats.Malformed.Add(1)
+		e.fwd.proxy.Stats.Malformed.Add(1)
 		e.fwd.rec.ResponseCodeDetails = "http2.unexpected_underscore"
 		e.downstream.Reset(message.ProtocolError)
 		return false
@@ -35,7 +35,7 @@ func (e *exchange) checkHeaderNameUnderscores() bool {
 	if c, ok := e.downstream.(http1Stream); ok {
 		c.CloseAfterResponse()
 	}
-	e.sendLocalReply(e.malformedRequestReply(&message.MalformedError{
+	e.sendLocalReply(e.malformedReply(&message.MalformedError{
 		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",
 	}))
 	return false
@@ -59,7 +59,7 @@ func (u headerUnderscoreFilter) apply(f *header.Fields) bool {
 func (u headerUnderscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{
-			Status: http.StatusBadRequest, ResponseCodeDetails: "unexpected_underscore",
+			Status: http.StatusBadRequest, Details: "unexpected_underscore",
 			Body: http.StatusText(http.StatusBadRequest),
 		}
 	}

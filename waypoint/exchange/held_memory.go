@@ -16,12 +16,12 @@ type clientUsage struct {
 // that hold at most a sixteenth of the budget. One client's uploads therefore
 // cannot fail the requests of the others.
 type clientBudget struct {
-	env    *HTTPProxy
+	env    *Proxy
 	client string
 }
 
 // budget returns the memory budget of the request's client.
-func (e *exchange) budget() clientBudget { return clientBudget{e.fwd.env, e.fwd.rec.PeerPrincipal} }
+func (e *exchange) budget() clientBudget { return clientBudget{e.fwd.proxy, e.fwd.rec.PeerPrincipal} }
 
 // TryReserve implements [filter.MemoryBudget].
 func (c clientBudget) TryReserve(n int64) bool {

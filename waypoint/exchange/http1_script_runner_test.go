@@ -243,7 +243,7 @@ func (w *testEnv) compileRoute(action, host string) {
 
 func (w *testEnv) ChainForNewRequest() *compiled.Chain { return &w.chain }
 
-func (w *testEnv) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+func (w *testEnv) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	return &w.chain, recheck.Decision{}
 }
 
@@ -387,7 +387,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 			Hops: []compiled.Hop{{Dial: mirrorAddress}},
 		}}}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
-	env := &HTTPProxy{
+	env := &Proxy{
 		Clusters: m, Logger: logger, MemoryBudget: w.memoryBudget,
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}

@@ -25,115 +25,112 @@ import (
 // from the other per-request state, so that the frequently used fields fit in
 // fewer CPU cache lines.
 type recheckState struct {
-	chainResolver            FilterChainResolver // nil if the request is never rechecked
-	downstreamConnBeforeCopy *filter.Conn        // the original of exchange.connCopy
-	requestSnapshots         recheck.SavedRequestAttributes
+	chains     ChainResolver // nil if the request is never rechecked
+	sharedConn *filter.Conn  // the original of exchange.connCopy
+	snapshots  recheck.Snapshots
 	// responseStarted is set just before the headers of a response with a body
 	// are sent to the client.
 	responseStarted atomic.Bool
 
 	// The following fields are guarded by deadlines.mu.
 
-	lastCheckedFilterChain *compiled.Chain // the chain that result applies to
-	result                 recheck.Decision
-	denial                 *filter.Denial // the latest denial, for the response and the log
-	drainTimer             recheck.DrainTimer
+	checkedChain *compiled.Chain // the chain that result applies to
+	result       recheck.Decision
+	denial       *filter.Denial // the latest denial, for the response and the log
+	drainTimer   recheck.DrainTimer
 }
 
-// RecheckInFlightRequests applies the current configuration to requests that
-// are already in flight. It resets or drains each request that the
-// configuration no longer allows. It covers only requests that have an upstream
-// stream. Other requests run the same check before their next upstream attempt.
-// The method does not block on the network.
-func (env *HTTPProxy) RecheckInFlightRequests() {
-	for _, e := range env.exchangePool.liveExchanges() {
-		if generation, chains := e.prepareForConfigRecheck(); chains != nil {
-			chain, tunnel := chains.RecheckFilterChain()
-			e.recheckAgainstNewConfig(generation, chain, tunnel, true)
+// Recheck applies the current configuration to requests that are already in
+// flight. It resets or drains each request that the configuration no longer
+// allows. It covers only requests that have an upstream stream. Other requests
+// run the same check before their next upstream attempt. The method does not
+// block on the network.
+func (env *Proxy) Recheck() {
+	for _, e := range env.pool.live() {
+		if generation, chains := e.beginRecheck(); chains != nil {
+			chain, tunnel := chains.RecheckChain()
+			e.recheckAgainst(generation, chain, tunnel, true)
 		}
 	}
 }
 
-// prepareForConfigRecheck returns two values for checking the request in e
-// against a new configuration. The counter generation identifies the request,
-// because e is pooled and later reused for other requests. The resolver chains
-// looks up the request's current filter chain. It is nil unless e holds a
-// request with an upstream stream.
-func (e *exchange) prepareForConfigRecheck() (generation uint64, chains FilterChainResolver) {
+// beginRecheck returns two values for checking the request in e against a new
+// configuration. The counter generation identifies the request, because e is
+// pooled and later reused for other requests. The resolver chains looks up the
+// request's current filter chain. It is nil unless e holds a request with an
+// upstream stream.
+func (e *exchange) beginRecheck() (generation uint64, chains ChainResolver) {
 	d := &e.fwd.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.upstream == nil || e.recheck.chainResolver == nil {
+	if d.upstream == nil || e.recheck.chains == nil {
 		return 0, nil
 	}
 	// The next request that uses e gets a new generation.
 	d.hasTimers = true
-	return d.generation, e.recheck.chainResolver
+	return d.generation, e.recheck.chains
 }
 
-// checkStillAllowedBeforeSending checks whether the request may still be sent
-// upstream under a new filter chain. It handles a configuration push that
-// arrived while the request had no upstream stream, for example between
-// retries. It returns nil if the request may proceed, and the reason for ending
-// it otherwise.
-func (e *exchange) checkStillAllowedBeforeSending(chain *compiled.Chain, tunnel recheck.Decision) *requestEndReason {
-	generation, _ := e.prepareForConfigRecheck()
-	e.recheckAgainstNewConfig(generation, chain, tunnel, e.wasSentUpstream())
-	return e.fwd.deadlines.whichTimeoutExpired()
+// recheckBeforeSend checks whether the request may still be sent upstream under
+// a new filter chain. It handles a configuration push that arrived while the
+// request had no upstream stream, for example between retries. It returns nil
+// if the request may proceed, and the reason for ending it otherwise.
+func (e *exchange) recheckBeforeSend(chain *compiled.Chain, tunnel recheck.Decision) *endReason {
+	generation, _ := e.beginRecheck()
+	e.recheckAgainst(generation, chain, tunnel, e.wasSentUpstream())
+	return e.fwd.deadlines.expiredTimeout()
 }
 
 // wasSentUpstream reports whether an attempt has sent the request upstream.
 func (e *exchange) wasSentUpstream() bool { return e.fwd.rec.UpstreamWireBytesSent > 0 }
 
-// recheckAgainstNewConfig checks the in-flight request in e against a new
-// filter chain. The request then continues, is drained or is reset.
+// recheckAgainst checks the in-flight request in e against a new filter chain.
+// The request then continues, is drained or is reset.
 //
 // The method does nothing if generation shows that e has been reused for
 // another request. The argument tunnel is the result of the same check for the
 // HBONE tunnel that carries the request. The argument sent is true if the
 // upstream may already have received the request.
-func (e *exchange) recheckAgainstNewConfig(
-	generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool,
-) {
+func (e *exchange) recheckAgainst(generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool) {
 	d := &e.fwd.deadlines
 	d.mu.Lock()
 	if d.upstream == nil || d.generation != generation {
 		d.mu.Unlock()
 		return
 	}
-	result := tunnel.StricterOf(e.checkAgainstNewChainLocked(chain))
-	resetNow := result.Action == recheck.Deny && (!sent || e.recheck.requestSnapshots.IsUpgrade() || e.recheck.responseStarted.Load())
-	if !e.fwd.lease.ConnSettingsVersion().SatisfiesCurrentTLSConfig() {
+	result := tunnel.Stricter(e.recheckLocked(chain))
+	resetNow := result.Action == recheck.Deny && (!sent || e.recheck.snapshots.IsUpgrade() || e.recheck.responseStarted.Load())
+	if !e.fwd.lease.SettingsVersion().HasCurrentTLS() {
 		// The upstream now requires stricter TLS than this connection has.
-		result = result.StricterOf(recheck.Decision{Action: recheck.Drain})
-		resetNow = resetNow || e.recheck.requestSnapshots.IsUpgrade()
+		result = result.Stricter(recheck.Decision{Action: recheck.Drain})
+		resetNow = resetNow || e.recheck.snapshots.IsUpgrade()
 	}
 	e.recheck.denial = result.PolicyDenial
 	switch {
 	case resetNow:
 		d.expired = endReasonConfigChanged
-		d.abortRequestAndUnlock() // It unlocks d.mu.
+		d.abortAndUnlock() // It unlocks d.mu.
 		return
 	case result.Action == recheck.Keep:
 		e.recheck.drainTimer.Stop()
 	default:
 		owner := timerOwner{generation: generation}
-		e.recheck.drainTimer.StartIfNotRunning(e.fwd.env.DrainTime, func() { d.abortOnTimeout(owner, endReasonConfigChanged) })
+		e.recheck.drainTimer.Start(e.fwd.proxy.DrainTime, func() { d.abortOnTimeout(owner, endReasonConfigChanged) })
 	}
 	d.mu.Unlock()
 }
 
-// checkAgainstNewChainLocked decides whether an in-flight request may continue
-// under a new filter chain, must be drained or must be reset. It compares the
-// new chain with the chain that the request originally passed.
-func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Decision {
+// recheckLocked decides whether an in-flight request may continue under a new
+// filter chain, must be drained or must be reset. It compares the new chain
+// with the chain that the request originally passed.
+func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Decision{Action: recheck.Drain}
 	}
-	if chain != e.recheck.lastCheckedFilterChain {
-		e.recheck.lastCheckedFilterChain = chain
-		e.recheck.result = recheck.CheckRequest(e.httpConnManager.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.requestSnapshots,
-			recheck.ImmutableRequestAttributes{
+	if chain != e.recheck.checkedChain {
+		e.recheck.checkedChain = chain
+		e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.snapshots,
+			recheck.FixedAttributes{
 				DownstreamConn: e.x.Conn, Remote: e.fwd.rec.DownstreamRemote, DirectRemote: e.fwd.rec.DownstreamDirectRemote,
 				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
 			})
@@ -141,32 +138,31 @@ func (e *exchange) checkAgainstNewChainLocked(chain *compiled.Chain) recheck.Dec
 	return e.recheck.result
 }
 
-// recordEndedByConfigChange notes in the request's telemetry record that a
-// configuration push ended the request. If a new authorization policy denied
-// the request, it returns the denial. Otherwise it returns nil.
-func (e *exchange) recordEndedByConfigChange() *filter.Denial {
+// recordRecheckEnd notes in the request's telemetry record that a configuration
+// push ended the request. If a new authorization policy denied the request, it
+// returns the denial. Otherwise it returns nil.
+func (e *exchange) recordRecheckEnd() *filter.Denial {
 	e.fwd.deadlines.mu.Lock()
 	denial := e.recheck.denial
 	e.fwd.deadlines.mu.Unlock()
 	if denial == nil {
-		e.recordFlagAndDetails(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
-		t := e.getOrAllocRarelyUsedState()
+		e.recordReason(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
+		t := e.ensureOptional()
 		t.cause, t.timeoutEndReason = endReasonConfigChanged.cause, endReasonConfigChanged
 		return nil
 	}
-	e.recordFlagAndDetails(denial.ResponseFlag, denial.TerminationDetails)
+	e.recordReason(denial.ResponseFlag, denial.TerminationDetails)
 	e.fwd.rec.Authz = denial.AuthzDecision
 	return denial
 }
 
-// denyOrResetAfterConfigChange ends a request that a new configuration no
-// longer allows and whose response has not started. If a policy denied the
-// request before it was sent upstream, the client gets a 403. Otherwise the
-// client's stream is reset.
-func (e *exchange) denyOrResetAfterConfigChange() {
-	if denial := e.recordEndedByConfigChange(); denial != nil && !e.wasSentUpstream() {
+// endAfterRecheck ends a request that a new configuration no longer allows and
+// whose response has not started. If a policy denied the request before it was
+// sent upstream, the client gets a 403. Otherwise the client's stream is reset.
+func (e *exchange) endAfterRecheck() {
+	if denial := e.recordRecheckEnd(); denial != nil && !e.wasSentUpstream() {
 		e.sendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: denial.TerminationDetails,
+			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.TerminationDetails,
 		})
 		return
 	}
@@ -180,16 +176,15 @@ func (e *exchange) denyOrResetAfterConfigChange() {
 type TunnelAuthzState struct {
 	// ChainResolverForCONNECT finds the chain that would serve the CONNECT
 	// request now.
-	ChainResolverForCONNECT FilterChainResolver
+	ChainResolverForCONNECT ChainResolver
 	// HBONEConn is the HBONE connection. Other tunnels may share it.
 	HBONEConn *filter.Conn
-	// NetworkFiltersAtAdmission describes the network filters that Conn has
-	// passed.
-	NetworkFiltersAtAdmission *recheck.AccessControlFilterList
+	// NetworkFilters describes the network filters that Conn has passed.
+	NetworkFilters *recheck.Plan
 
-	httpFiltersAtAdmission *recheck.AccessControlFilterList
+	httpFiltersAtAdmission *recheck.Plan
 	// read-only, and possibly shared with other tunnels.
-	savedCONNECTAttributes *recheck.SavedRequestAttributes
+	savedCONNECTAttributes *recheck.Snapshots
 }
 
 // saveTunnelAuthzState returns the state needed to check the current CONNECT
@@ -197,21 +192,21 @@ type TunnelAuthzState struct {
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
-		ChainResolverForCONNECT: e.recheck.chainResolver, HBONEConn: e.x.Conn, NetworkFiltersAtAdmission: e.chain.NetworkPlan,
-		httpFiltersAtAdmission: e.httpConnManager.RecheckPlan,
-		savedCONNECTAttributes: e.fwd.env.savedCONNECTRequests.GetDeduplicatedCopy(e.x.Conn.ID, &e.recheck.requestSnapshots),
+		ChainResolverForCONNECT: e.recheck.chains, HBONEConn: e.x.Conn, NetworkFilters: e.chain.NetworkPlan,
+		httpFiltersAtAdmission: e.hcm.RecheckPlan,
+		savedCONNECTAttributes: e.fwd.proxy.savedCONNECTRequests.Intern(e.x.Conn.ID, &e.recheck.snapshots),
 	}
 	if a.HBONEConn == &e.connCopy {
-		a.HBONEConn = e.recheck.downstreamConnBeforeCopy
+		a.HBONEConn = e.recheck.sharedConn
 	}
 	return a
 }
 
-// ReauthorizeWithNewConfig decides whether an open tunnel is kept, drained or
-// reset after a configuration push. The argument h is the new HTTP connection
-// manager. The method compares the filters of h with the filters that
-// originally allowed the tunnel's CONNECT request.
-func (a *TunnelAuthzState) ReauthorizeWithNewConfig(h *compiled.HTTPManager) recheck.Decision {
+// Recheck decides whether an open tunnel is kept, drained or reset after a
+// configuration push. The argument h is the new HTTP connection manager. The
+// method compares the filters of h with the filters that originally allowed the
+// tunnel's CONNECT request.
+func (a *TunnelAuthzState) Recheck(h *compiled.HTTPManager) recheck.Decision {
 	return recheck.CheckRequest(a.httpFiltersAtAdmission, h.RecheckPlan, a.savedCONNECTAttributes,
-		recheck.ImmutableRequestAttributes{DownstreamConn: a.HBONEConn})
+		recheck.FixedAttributes{DownstreamConn: a.HBONEConn})
 }

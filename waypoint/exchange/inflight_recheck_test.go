@@ -24,20 +24,20 @@ import (
 // in-flight requests.
 func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
-		h.RecheckPlan = new(recheck.AccessControlFilterList)
+		h.RecheckPlan = new(recheck.Plan)
 	}
 	sum := sha256.Sum256([]byte(spec))
-	key := recheck.FilterConfigHash(sum[:])
+	key := recheck.ConfigHash(sum[:])
 	switch name, value, _ := strings.Cut(spec, " "); name {
 	case "policy":
-		h.RecheckPlan.AddRBACFilter(key, headerDenyPolicy(value))
+		h.RecheckPlan.AddRBAC(key, headerDenyPolicy(value))
 		h.Filters = append(h.Filters, compiled.NewFilter(headerDenyPolicy(value)))
 	case "limits", "sleeps":
 		h.Filters = append(h.Filters, testFilterByName(spec))
 	default:
 		f := testFilterByName(spec)
 		f.IsRecheckStage = true
-		h.RecheckPlan.AppendFilterThatCanDeny(key)
+		h.RecheckPlan.AddGuard(key)
 		h.Filters = append(h.Filters, f)
 	}
 }
@@ -48,9 +48,9 @@ type headerDenyPolicy string
 func (headerDenyPolicy) Name() string                { return "policy" }
 func (headerDenyPolicy) WritesRequestMetadata() bool { return false }
 
-func (p headerDenyPolicy) Request(x *filter.Exchange) filter.FilterChainAction {
+func (p headerDenyPolicy) Request(x *filter.Exchange) filter.Action {
 	if denial, _ := p.Reevaluate(x, false); denial != nil {
-		return x.SendLocalReply(filter.Reply{Status: 403, ResponseCodeDetails: denial.TerminationDetails})
+		return x.SendLocalReply(filter.Reply{Status: 403, Details: denial.TerminationDetails})
 	}
 	return filter.Continue
 }
@@ -106,10 +106,10 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 		if e.fwd.deadlines.generation = c.generation; c.hasUpstream {
 			e.fwd.deadlines.upstream = resetRecordingStream{recordedResetCodes: &resets}
 		}
-		e.recheckAgainstNewConfig(1, nil, recheck.Decision{Action: recheck.Deny, PolicyDenial: &filter.Denial{}}, false)
-		if (e.fwd.deadlines.whichTimeoutExpired() == endReasonConfigChanged) != c.wantReset ||
+		e.recheckAgainst(1, nil, recheck.Decision{Action: recheck.Deny, PolicyDenial: &filter.Denial{}}, false)
+		if (e.fwd.deadlines.expiredTimeout() == endReasonConfigChanged) != c.wantReset ||
 			slices.Contains(resets, message.Cancel) != c.wantReset {
-			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.fwd.deadlines.whichTimeoutExpired(),
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.fwd.deadlines.expiredTimeout(),
 				resets, c.wantReset)
 		}
 	}
@@ -117,12 +117,12 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 
 func TestOnlyForwardedRequestsAreReauthorized(t *testing.T) {
 	e := newExchange()
-	e.recheck.chainResolver, e.fwd.deadlines.generation = newTestEnv(t), 5
-	if _, chains := e.prepareForConfigRecheck(); chains != nil || e.fwd.deadlines.hasTimers {
+	e.recheck.chains, e.fwd.deadlines.generation = newTestEnv(t), 5
+	if _, chains := e.beginRecheck(); chains != nil || e.fwd.deadlines.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
 	e.fwd.deadlines.upstream = resetRecordingStream{}
-	if generation, chains := e.prepareForConfigRecheck(); generation != 5 || chains == nil {
+	if generation, chains := e.beginRecheck(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.fwd.deadlines.release(); e.fwd.deadlines.generation == 5 {

@@ -17,7 +17,7 @@ import (
 // status and a text/plain body. If response headers have already been sent, it
 // resets the stream instead.
 func (e *exchange) sendLocalReply(r filter.Reply) {
-	e.recordLocalReplyTelemetry(&r)
+	e.recordLocalReply(&r)
 	if e.phase >= phaseSendingResponse {
 		e.downstream.Reset(message.InternalError)
 		return
@@ -39,17 +39,17 @@ func (e *exchange) sendLocalReply(r filter.Reply) {
 // sendReplacementReply sends the local reply with which a response filter has
 // replaced the response. No filter sees this reply.
 func (e *exchange) sendReplacementReply() {
-	r := e.x.TakePendingLocalReply()
-	e.recordLocalReplyTelemetry(&r)
+	r := e.x.TakeReply()
+	e.recordLocalReply(&r)
 	h, body := e.buildLocalReply(&r)
 	e.writeLocalReply(h, []byte(body), nil)
 }
 
-// recordLocalReplyTelemetry stores the response flag, the response code details
-// and the failure cause of the local reply r in the telemetry record.
-func (e *exchange) recordLocalReplyTelemetry(r *filter.Reply) {
-	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
-	e.recordFailureIfErrorReply(r)
+// recordLocalReply stores the response flag, the response code details and the
+// failure cause of the local reply r in the telemetry record.
+func (e *exchange) recordLocalReply(r *filter.Reply) {
+	e.recordReason(r.ResponseFlag, r.Details)
+	e.recordReplyFailure(r)
 }
 
 // buildLocalReply builds the headers of the local reply r in e.resp, and
@@ -60,7 +60,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	h.Status = r.Status
 	// As in Envoy, a route's header rules are applied last to the route's own
 	// reply, but before the headers of a filter's reply.
-	fromRoute := e.acceptedByAllFilters && e.fwd.route != nil && e.fwd.route.Forward == nil
+	fromRoute := e.accepted && e.fwd.route != nil && e.fwd.route.Forward == nil
 	if !fromRoute {
 		e.addRouteResponseHeaders(h)
 	}
@@ -107,13 +107,13 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 // applyLocalReplyConfig rewrites a local reply according to local_reply_config,
 // and returns its new body.
 func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) string {
-	if e.httpConnManager.LocalReplies == nil {
+	if e.hcm.LocalReplies == nil {
 		return r.Body
 	}
-	if !e.acceptedByAllFilters && e.isRoutable() {
+	if !e.accepted && e.isRoutable() {
 		e.recordDestination(e.matchRoute()) // a format may use the route and cluster
 	}
-	body := e.httpConnManager.LocalReplies.Rewrite(h, r.Body, &e.fwd.rec)
+	body := e.hcm.LocalReplies.Rewrite(h, r.Body, &e.fwd.rec)
 	if h.Status != r.Status {
 		r.Status, r.GRPCStatus = h.Status, 0
 	}
@@ -123,7 +123,7 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 // writeLocalReply writes the headers, body and trailers of a local reply to the
 // client.
 func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *header.Fields) {
-	e.fwd.env.Stats.LocalReplies.Add(1)
+	e.fwd.proxy.Stats.LocalReplies.Add(1)
 	e.addStandardHeaders(h)
 	if c, ok := e.downstream.(http1Stream); ok && e.fwd.body.isPartiallyRead() {
 		c.CloseAfterResponse()
@@ -145,8 +145,8 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 // routed, addRouteResponseHeaders first looks up the route.
 func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 	r := e.fwd.route
-	if !e.acceptedByAllFilters {
-		if !e.isRoutable() || e.httpConnManager.Routes == nil || !e.httpConnManager.Routes.ChangesResponses {
+	if !e.accepted {
+		if !e.isRoutable() || e.hcm.Routes == nil || !e.hcm.Routes.ChangesResponses {
 			return
 		}
 		// The rules of a redirect or direct response do not apply to a filter's
@@ -166,18 +166,18 @@ func (e *exchange) addRouteResponseHeaders(h *message.Head) {
 // body.
 func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, trailers *header.Fields, ok bool) {
 	if body != "" {
-		e.getOrAllocRarelyUsedState().pendingLocalReplyBody = body
+		e.ensureOptional().replyBody = body
 	}
 	if !e.runResponseFilters(h, body == "") || e.noResponseBody {
 		return nil, nil, true
 	}
 	p := e.responseFilters
 	// No filter has accessed the body.
-	if p == nil || e.getOrAllocRarelyUsedState().pendingLocalReplyBody != "" {
+	if p == nil || e.ensureOptional().replyBody != "" {
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {
-		p.readErr = p.applyNewFiltersToBuffer()
+		p.readErr = p.applyNewFilters()
 	}
 	if p.readErr == nil && p.hasReplacementBody() {
 		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.budget(), func(int, error) {})
@@ -201,6 +201,6 @@ type http1Stream interface {
 // failClosed rejects the request with a 500 because its configuration is
 // unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
-	e.fwd.env.Stats.Refused.Add(1)
-	e.sendLocalReply(endReasonUnsupportedConfig.newLocalReplyWithExplanation(err.Error()))
+	e.fwd.proxy.Stats.Refused.Add(1)
+	e.sendLocalReply(endReasonUnsupportedConfig.explainedReply(err.Error()))
 }

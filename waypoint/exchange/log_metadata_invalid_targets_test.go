@@ -46,9 +46,9 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 		w.cluster.Metadata = newTestMetadata(t, "cluster")
 		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
 		w.httpManager.Filters = []compiled.Filter{
-			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
 				x.Metadata.SetString("mine", "from", "filter")
-				x.State.Set("who", "me", filter.NotSharedWithUpstream)
+				x.State.Set("who", "me", filter.NotShared)
 				return filter.Continue
 			})),
 		}

@@ -28,9 +28,9 @@ func (e *exchange) startMirrors(f *route.Forward) {
 		if !m.Part.Includes(rand.Uint64()) {
 			continue
 		}
-		c := e.fwd.env.Clusters.Get(m.Cluster)
+		c := e.fwd.proxy.Clusters.Get(m.Cluster)
 		if c == nil || c.Config().ConfigErr != nil || e.fwd.req.Upgrade != "" {
-			e.fwd.env.Stats.MirrorsLeftOut.Add(1)
+			e.fwd.proxy.Stats.MirrorsLeftOut.Add(1)
 			continue
 		}
 		head := &message.Head{}
@@ -44,9 +44,9 @@ func (e *exchange) startMirrors(f *route.Forward) {
 			span := e.span.Sample(*m.TraceSampled)
 			span.Inject((*traceCarrier)(head))
 		}
-		e.fwd.env.Stats.Mirrors.Add(1)
+		e.fwd.proxy.Stats.Mirrors.Add(1)
 		// Uses the authority without "-shadow".
-		bound := c.ConnPoolKeyForRequest(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
+		bound := c.RequestPoolKey(&e.fwd.req, e.x.Conn.RemoteAddr, e.x.Conn.LocalAddr)
 		go sendMirror(c,
 			cluster.PickContext{OriginalDst: e.x.Conn.LocalAddr, DynamicDNSHost: e.fwd.req.Authority}, bound, head,
 			e.fwd.body.newMirrorBody(), e.fwd.body.none, e.downstream.Version())
@@ -54,7 +54,7 @@ func (e *exchange) startMirrors(f *route.Forward) {
 }
 
 func sendMirror(
-	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.ConnPoolKey, head *message.Head,
+	c *cluster.Cluster, pick cluster.PickContext, bound *cluster.PoolKey, head *message.Head,
 	body *mirrorBody,
 	noBody bool, v message.Version,
 ) {
@@ -93,7 +93,7 @@ func sendMirror(
 	if discardResponse(up, head) != nil {
 		up.Reset(message.Cancel)
 	} else {
-		host.RecordResponseForLivenessCheck()
+		host.MarkResponsive()
 		host.Stats.RequestsSuccess.Add(1)
 	}
 	if !body.isComplete() {
@@ -151,7 +151,7 @@ func (b *requestBody) newMirrorBody() *mirrorBody {
 		defer c.mu.Unlock()
 		c.cond.Signal()
 	})
-	whole := b.bufferIfFullyReceived()
+	whole := b.bufferComplete()
 	c.enqueue(b.buffered)
 	if whole {
 		c.markComplete(b.trailer)

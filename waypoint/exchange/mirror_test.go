@@ -11,19 +11,19 @@ import (
 // buffered bytes must then be released.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.fwd.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 30)},
+	e.fwd.proxy, e.downstream = &Proxy{MemoryBudget: h2.NewBudget(1 << 30)},
 		&chunkedResponseStream{chunks: []string{"more", "to come"}}
 	c := e.fwd.body.newMirrorBody()
 	c.enqueue(make([]byte, maxMirrorBacklogBytes-1))
-	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.fwd.env.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
+	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
 		t.Errorf("at the backlog limit: error = %v with %d bytes held, want nil and %v",
-			c.ctx.Err(), e.fwd.env.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
+			c.ctx.Err(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
 	}
 	if c.enqueue([]byte("x")); c.ctx.Err() == nil {
 		t.Error("the mirror is still running over the backlog limit, want it canceled")
 	}
 	c.release()
-	if c.enqueue([]byte("x")); e.fwd.env.MemoryBudget.HeldBytes() != 0 {
-		t.Errorf("the canceled mirror holds %d bytes, want 0", e.fwd.env.MemoryBudget.HeldBytes())
+	if c.enqueue([]byte("x")); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
+		t.Errorf("the canceled mirror holds %d bytes, want 0", e.fwd.proxy.MemoryBudget.HeldBytes())
 	}
 }

@@ -164,7 +164,7 @@ func (r *relay) keepLocked(p message.Chunk) {
 	}
 	// The start of an unfinished body is not exempt, because thousands of
 	// stalled uploads would keep that much each.
-	if r.complete && size <= smallRequestBodyMaxBytes {
+	if r.complete && size <= maxSmallBodyBytes {
 		r.chunks.Keep(p)
 		return
 	}

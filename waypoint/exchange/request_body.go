@@ -11,11 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// smallRequestBodyMaxBytes is the size limit for a small request body. If such a
+// maxSmallBodyBytes is the size limit for a small request body. If such a
 // body has fully arrived, the request's own goroutine sends it upstream, and it
 // is always kept for retries. Other bodies are kept only while the memory budget
 // allows it.
-const smallRequestBodyMaxBytes = 64 << 10
+const maxSmallBodyBytes = 64 << 10
 
 // delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
 // a request after the response is complete, before its connection is closed. It
@@ -85,11 +85,11 @@ func (b *requestBody) isCopyingInBackground() bool {
 }
 
 // send sends the available part of the request body to a new upstream stream.
-// If the body is incomplete or larger than smallRequestBodyMaxBytes, it starts
-// a goroutine that copies the body.
+// If the body is incomplete or larger than maxSmallBodyBytes, it starts a
+// goroutine that copies the body.
 func (b *requestBody) send(upstream message.Stream) error {
 	e := b.e
-	if b.relay != nil || !b.bufferIfFullyReceived() || len(b.buffered) > smallRequestBodyMaxBytes {
+	if b.relay != nil || !b.bufferComplete() || len(b.buffered) > maxSmallBodyBytes {
 		// Flush the headers first, because another goroutine is the stream's
 		// only writer from now on.
 		err := upstream.Flush()
@@ -101,19 +101,19 @@ func (b *requestBody) send(upstream message.Stream) error {
 			return err
 		}
 	}
-	e.fwd.deadlines.markCachedClockStale() // Write may have blocked
+	e.fwd.deadlines.markClockStale() // Write may have blocked
 	e.fwd.deadlines.markRequestComplete(e.fwd.deadlines.elapsed())
 	return upstream.CloseWrite(b.trailer)
 }
 
-// bufferIfFullyReceived reads the body into the buffer if all of it has arrived
-// and it fits smallRequestBodyMaxBytes. It never blocks, and reports whether
-// the body has been read completely.
-func (b *requestBody) bufferIfFullyReceived() bool {
+// bufferComplete reads the body into the buffer if all of it has arrived and it
+// fits maxSmallBodyBytes. It never blocks, and reports whether the body has
+// been read completely.
+func (b *requestBody) bufferComplete() bool {
 	if b.none || b.complete {
 		return true
 	}
-	if n, all := b.source().Buffered(); !all || n > smallRequestBodyMaxBytes {
+	if n, all := b.source().Buffered(); !all || n > maxSmallBodyBytes {
 		return false
 	}
 	return b.readAll() == nil
@@ -121,7 +121,7 @@ func (b *requestBody) bufferIfFullyReceived() bool {
 
 // source returns the reader of the body: the downstream stream, or the
 // replacement that a filter has supplied.
-func (b *requestBody) source() bodyReader { return b.replacedOrOriginalBody(b.e.downstream) }
+func (b *requestBody) source() bodyReader { return b.currentBody(b.e.downstream) }
 
 // readAll reads a body that has fully arrived into the buffer.
 func (b *requestBody) readAll() error {
@@ -130,7 +130,7 @@ func (b *requestBody) readAll() error {
 			b.buffered = append(b.buffered, 0)[:len(b.buffered)]
 		}
 		n, err := b.source().Read(b.buffered[len(b.buffered):cap(b.buffered)])
-		p, failed := b.filterAndMirrorChunk(b.buffered[len(b.buffered):len(b.buffered)+n], err)
+		p, failed := b.processChunk(b.buffered[len(b.buffered):len(b.buffered)+n], err)
 		if failed != nil {
 			b.recordReadError(failed)
 			return failed
@@ -142,12 +142,12 @@ func (b *requestBody) readAll() error {
 	}
 }
 
-// filterAndMirrorChunk processes the result (p, err) of one Read of the
-// client's request body. It runs p through the body filters, queues the output
-// for any mirrored requests, and returns the output for sending upstream. If
-// err is io.EOF, it marks the body as complete and returns a nil error. Any
-// other err is returned unchanged.
-func (b *requestBody) filterAndMirrorChunk(p []byte, err error) (_ []byte, failed error) {
+// processChunk processes the result (p, err) of one Read of the client's
+// request body. It runs p through the body filters, queues the output for any
+// mirrored requests, and returns the output for sending upstream. If err is
+// io.EOF, it marks the body as complete and returns a nil error. Any other err
+// is returned unchanged.
+func (b *requestBody) processChunk(p []byte, err error) (_ []byte, failed error) {
 	// Otherwise the bytes are counted when the filter that took the body reads
 	// them.
 	if !b.hasReplacementBody() {
@@ -196,7 +196,7 @@ func (b *requestBody) retryBufferLimit() int {
 	case e.fwd.req.Upgrade != "": // the response has already started
 		return 0
 	case e.fwd.retry.retryOn == 0 || e.fwd.retry.maxRetries == 0:
-		return smallRequestBodyMaxBytes
+		return maxSmallBodyBytes
 	}
 	return b.e.x.BodyLimit()
 }
@@ -209,7 +209,7 @@ func (b *requestBody) pump() {
 		// A panic in a body filter must not crash the process or make the body
 		// look complete.
 		if p := recover(); p != nil {
-			e.fwd.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
+			e.fwd.proxy.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
 				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
 			b.relay.fail(message.InternalError)
@@ -218,9 +218,9 @@ func (b *requestBody) pump() {
 	b.relay.replay()
 	for !b.complete && b.errorReply.Load() == nil {
 		p, err := b.readChunk()
-		out, err := b.filterAndMirrorChunk(p.Bytes, err)
+		out, err := b.processChunk(p.Bytes, err)
 		if len(p.Bytes) > 0 {
-			e.fwd.deadlines.markStreamActivity()
+			e.fwd.deadlines.markActivity()
 		}
 		p.Bytes = out
 		switch {
@@ -265,20 +265,20 @@ func (b *requestBody) readChunk() (message.Chunk, error) {
 // nil. It must be called before the upstream stream is reset, because the
 // goroutine that sees the reset looks up its cause.
 func (b *requestBody) recordReadError(err error) {
-	if err == nil || errors.Is(err, errBodyReadAfterEnd) || b.errorReply.Load() != nil {
+	if err == nil || errors.Is(err, errReadAfterEnd) || b.errorReply.Load() != nil {
 		return
 	}
 	if m := message.AsMalformed(err); m != nil {
-		b.errorReply.Store(new(b.e.malformedRequestReply(m)))
+		b.errorReply.Store(new(b.e.malformedReply(m)))
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
 	} else if errors.Is(err, errNoMemory) {
 		b.errorReply.Store(new(endReasonOverloaded.localReply()))
 	} else if b.filterFailed {
-		b.errorReply.Store(new(endReasonFilterError.newLocalReplyWithExplanation(err.Error())))
+		b.errorReply.Store(new(endReasonFilterError.explainedReply(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
 		// A timeout also interrupts the read, but is not a client reset.
-		b.e.fwd.deadlines.whichTimeoutExpired() == nil {
+		b.e.fwd.deadlines.expiredTimeout() == nil {
 		// The reader may see the reset before the connection's OnReset callback
 		// runs.
 		b.e.fwd.deadlines.onDownstreamReset(r)
@@ -326,7 +326,7 @@ func (b *requestBody) stopBackgroundCopy() {
 		c.HalfCloseAfterResponse()
 	}
 	switch {
-	case e.phase != phaseComplete && e.fwd.deadlines.hasClientAborted():
+	case e.phase != phaseComplete && e.fwd.deadlines.clientAborted():
 		// The pump has seen the disconnect and is about to send the same reset.
 		e.downstream.Reset(message.Cancel)
 	case e.phase != phaseComplete:

@@ -51,7 +51,7 @@ func (s *writeRecordingUpstream) Reset(message.ResetCode)         { s.WriteStrin
 // has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.fwd.env, e.downstream = &HTTPProxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
+	e.fwd.proxy, e.downstream = &Proxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
 		streamWithFullyReceivedBody{body: strings.NewReader(body)}
 	return e
 }
@@ -77,15 +77,14 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 }
 
 // TestSmallBodyIsSentInlineAndLargeBodyInBackground verifies how a fully
-// received request body is sent upstream. A body of at most
-// smallRequestBodyMaxBytes is sent with the headers and kept for retries. A
-// larger body is sent by a background goroutine and then freed, so it cannot be
-// sent again.
+// received request body is sent upstream. A body of at most maxSmallBodyBytes
+// is sent with the headers and kept for retries. A larger body is sent by a
+// background goroutine and then freed, so it cannot be sent again.
 func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
-			0: "(end)", 1: "x(end)", smallRequestBodyMaxBytes: "x*65536(end)",
-			smallRequestBodyMaxBytes + 1: "(flush)x*65537",
+			0: "(end)", 1: "x(end)", maxSmallBodyBytes: "x*65536(end)",
+			maxSmallBodyBytes + 1: "(flush)x*65537",
 		} {
 			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
@@ -94,13 +93,13 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 				}
 			}
 			got, pumped := sendBody(t, e)
-			long := size > smallRequestBodyMaxBytes
+			long := size > maxSmallBodyBytes
 			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
 				e.fwd.body.holdForRetry() == long {
 				t.Errorf("%d bytes, read ahead %t: sent %s, in the background = %t, retriable = %t, want %v and %v",
 					size, readAhead, got, pumped, e.fwd.body.holdForRetry(), long, !long)
 			}
-			if n := e.fwd.env.MemoryBudget.HeldBytes(); long && n != 0 {
+			if n := e.fwd.proxy.MemoryBudget.HeldBytes(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held, want 0", size, readAhead, n)
 			}
 		}
@@ -110,7 +109,7 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 // TestReadAheadBytesAreSentFirst verifies that the bytes that a filter has read
 // from a large body are sent first, even if there is only one.
 func TestReadAheadBytesAreSentFirst(t *testing.T) {
-	e := newExchangeWithBody("a" + strings.Repeat("x", smallRequestBodyMaxBytes+1))
+	e := newExchangeWithBody("a" + strings.Repeat("x", maxSmallBodyBytes+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
 		t.Fatalf("ReadBody(1): complete, error = %v, %v, want false, nil", all, err)
 	}
@@ -154,7 +153,7 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		{size: 1 << 20, budget: 2 << 20},
 	} {
 		e := newExchangeWithBody(strings.Repeat("x", c.size))
-		e.fwd.env.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
+		e.fwd.proxy.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
 		e.fwd.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.fwd.req.Fields)
 		first, _ := sendBody(t, e)
 		if got := e.fwd.body.holdForRetry(); got != c.want {
@@ -164,8 +163,8 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 				t.Errorf("%+v: the retry sent %s after %s, want the whole body again", c, second, first)
 			}
 		}
-		if e.fwd.body.discard(); e.fwd.env.MemoryBudget.HeldBytes() != 0 {
-			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.env.MemoryBudget.HeldBytes())
+		if e.fwd.body.discard(); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
+			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.proxy.MemoryBudget.HeldBytes())
 		}
 	}
 }

@@ -21,10 +21,10 @@ import (
 // the response flag and details for access logs, the cause for the failure log,
 // and whether the request is retried first.
 
-// A requestEndReason describes one way in which a request or an attempt can end
+// A endReason describes one way in which a request or an attempt can end
 // without a complete upstream response. Filters supply their own replies when
-// they deny a request. A nil *requestEndReason means that nothing has failed.
-type requestEndReason struct {
+// they deny a request. A nil *endReason means that nothing has failed.
+type endReason struct {
 	localReplyStatus    int
 	responseFlag        telemetry.Flag
 	responseCodeDetails string
@@ -47,23 +47,22 @@ const (
 	reasonIsPerTryTimeout
 	reasonIsStreamTimeout // a timeout of the whole stream
 	// Attributable to the attempt's endpoint.
-	reasonIsCausedByEndpoint
+	reasonIsEndpointFault
 )
 
 // retryOnAnyReset holds the retry conditions that match every attempt that ends
 // without a response (Envoy: wouldRetryFromReset).
 const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
 
-// These variables are all the values of [requestEndReason]. Each describes one
-// way in which a request can fail, such as a timeout. Their status, response
-// flag and response code details match Envoy's, except for config_refused and
+// These variables are all the values of [endReason]. Each describes one way in
+// which a request can fail, such as a timeout. Their status, response flag and
+// response code details match Envoy's, except for config_refused and
 // filter_error, which Envoy does not have.
 //
 // Some arguments are placeholders. Details of "{}" are built from the reset
-// reason in the following argument; see
-// requestEndReason.localReplyForUpstreamReset. A status of 0 is supplied by the
-// configuration. A status of 408 becomes 504 if the request has been fully
-// received.
+// reason in the following argument; see endReason.resetReply. A status of 0 is
+// supplied by the configuration. A status of 408 becomes 504 if the request has
+// been fully received.
 var (
 	// Timeouts.
 	endReasonPerTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
@@ -95,18 +94,18 @@ var (
 	// receives the reply only if there is no retry.
 	endReasonConnectFailure = newEndReason(503, "UF", "{}", "remote connection failure",
 		failures.EndpointUnreachable, "",
-		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+		reasonIsEndpointFault, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
 	endReasonConnectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
-		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+		reasonIsEndpointFault, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
 	endReasonRefusedStream = newEndReason(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "",
-		reasonIsCausedByEndpoint, retryOnAnyReset|route.RetryRefusedStream)
-	endReasonRemoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", reasonIsCausedByEndpoint,
+		reasonIsEndpointFault, retryOnAnyReset|route.RetryRefusedStream)
+	endReasonRemoteReset = newEndReason(503, "UR", "{}", "remote reset", failures.EndpointReset, "", reasonIsEndpointFault,
 		retryOnAnyReset)
-	endReasonLocalReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", reasonIsCausedByEndpoint,
+	endReasonLocalReset = newEndReason(503, "LR", "{}", "local reset", failures.EndpointReset, "", reasonIsEndpointFault,
 		retryOnAnyReset)
 	endReasonConnTerminated = newEndReason(503, "UC", "{}", "connection termination", failures.EndpointReset, "",
-		reasonIsCausedByEndpoint, retryOnAnyReset)
-	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", reasonIsCausedByEndpoint,
+		reasonIsEndpointFault, retryOnAnyReset)
+	endReasonProtocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", reasonIsEndpointFault,
 		retryOnAnyReset)
 	endReasonUnsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
 	// endReasonRetriableResponse means that the retry policy matches the
@@ -169,7 +168,7 @@ var (
 )
 
 // allEndReasons lists every end reason that newEndReason has created.
-var allEndReasons []*requestEndReason
+var allEndReasons []*endReason
 
 // newEndReason defines one way in which a request can fail, such as a route
 // timeout, and registers it in allEndReasons. The arguments status and text
@@ -178,28 +177,28 @@ var allEndReasons []*requestEndReason
 func newEndReason(
 	status int, flag, details, text string, cause failures.Cause, explanation string, kind failureCategorySet,
 	retry route.RetryOn,
-) *requestEndReason {
+) *endReason {
 	f, err := telemetry.ParseFlag(flag)
 	if err != nil && flag != "" {
 		panic(err)
 	}
-	k := &requestEndReason{status, f, details, text, cause, explanation, kind, retry}
+	k := &endReason{status, f, details, text, cause, explanation, kind, retry}
 	allEndReasons = append(allEndReasons, k)
 	return k
 }
 
-func (k *requestEndReason) hasFlag(class failureCategorySet) bool {
+func (k *endReason) hasFlag(class failureCategorySet) bool {
 	return k != nil && k.failureCategories&class != 0
 }
 
 // localReply returns the local reply that the client receives when its request
 // ends for the reason k.
-func (k *requestEndReason) localReply() filter.Reply {
+func (k *endReason) localReply() filter.Reply {
 	if k.responseCodeDetails == "{}" {
-		return k.localReplyForUpstreamReset("", false)
+		return k.resetReply("", false)
 	}
 	a := filter.Reply{
-		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, ResponseCodeDetails: k.responseCodeDetails,
+		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, Details: k.responseCodeDetails,
 		Body: k.replyBody, Cause: k.cause,
 	}
 	if !k.hasFlag(reasonIsTimeout) {
@@ -208,19 +207,19 @@ func (k *requestEndReason) localReply() filter.Reply {
 	return a
 }
 
-// newLocalReplyWithExplanation returns the local reply for the failure k, with
-// a custom explanation for the failure log. The string argument replaces the
-// default explanation of k.
-func (k *requestEndReason) newLocalReplyWithExplanation(reason string) filter.Reply {
+// explainedReply returns the local reply for the failure k, with a custom
+// explanation for the failure log. The string argument replaces the default
+// explanation of k.
+func (k *endReason) explainedReply(reason string) filter.Reply {
 	r := k.localReply()
 	r.Reason = reason
 	return r
 }
 
-// localReplyForUpstreamReset returns the local reply for an attempt that was
-// reset. transport is the connection's error, or "". retried is true if there
-// were earlier attempts.
-func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried bool) filter.Reply {
+// resetReply returns the local reply for an attempt that was reset. transport
+// is the connection's error, or "". retried is true if there were earlier
+// attempts.
+func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 	reported, details := "reset reason: ", k.replyBody
 	if retried {
 		reported = "retried and the latest reset reason: "
@@ -230,29 +229,29 @@ func (k *requestEndReason) localReplyForUpstreamReset(transport string, retried 
 	}
 	return filter.Reply{
 		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, Cause: k.cause,
-		ResponseCodeDetails: upstreamResetResponseCodeDetails("before", details),
-		Body:                "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
+		Details: resetDetails("before", details),
+		Body:    "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
 	}
 }
 
-// formatMidResponseResetDetails returns the response code details for an
-// attempt that was reset after its response had started.
-func (k *requestEndReason) formatMidResponseResetDetails() string {
+// lateResetDetails returns the response code details for an attempt that was
+// reset after its response had started.
+func (k *endReason) lateResetDetails() string {
 	if k.responseCodeDetails != "{}" {
 		return k.responseCodeDetails
 	}
-	return upstreamResetResponseCodeDetails("after", k.replyBody)
+	return resetDetails("after", k.replyBody)
 }
 
-func upstreamResetResponseCodeDetails(when, reason string) string {
+func resetDetails(when, reason string) string {
 	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
 }
 
-// malformedRequestReply counts a request whose headers or body violate the
-// protocol, and returns its local reply. m is the codec's error.
-func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply {
-	e.fwd.env.Stats.Malformed.Add(1)
-	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), ResponseCodeDetails: m.Details,
+// malformedReply counts a request whose headers or body violate the protocol,
+// and returns its local reply. m is the codec's error.
+func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
+	e.fwd.proxy.Stats.Malformed.Add(1)
+	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
 		ResponseFlag: telemetry.FlagDownstreamProtocolError,
 		Cause:        failures.BadRequest, Reason: m.Reason}
 	if m.Status == http.StatusNotFound {
@@ -269,10 +268,10 @@ func (e *exchange) malformedRequestReply(m *message.MalformedError) filter.Reply
 	return r
 }
 
-// recordTimeoutAndBuildReply returns the local reply for a request whose
-// timeout k has expired. It also remembers k for the failure log.
-func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply {
-	e.getOrAllocRarelyUsedState().timeoutEndReason = k
+// timeoutReply returns the local reply for a request whose timeout k has
+// expired. It also remembers k for the failure log.
+func (e *exchange) timeoutReply(k *endReason) filter.Reply {
+	e.ensureOptional().timeoutEndReason = k
 	r := k.localReply()
 	if k.hasFlag(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
@@ -280,24 +279,23 @@ func (e *exchange) recordTimeoutAndBuildReply(k *requestEndReason) filter.Reply 
 	return r
 }
 
-// An upstreamAttemptFailure describes an attempt that produced no response for
-// the client.
-type upstreamAttemptFailure struct {
-	*requestEndReason
-	transportFailureReason string // the connection's error, for logs
+// An failure describes an attempt that produced no response for the client.
+type failure struct {
+	*endReason
+	transportReason string // the connection's error, for logs
 
-	// reusedConnWasClosed is true if a reused connection closed before any byte
-	// of the response arrived.
-	reusedConnWasClosed bool
+	// staleConn is true if a reused connection closed before any byte of the
+	// response arrived.
+	staleConn bool
 	// requestNotSent is true if the connection stopped accepting requests
 	// before the headers were written, so the endpoint received nothing.
 	requestNotSent bool
 	// endpointUnresponsive is true if the endpoint was found to be unresponsive
 	// while the request waited for a connection, and other endpoints exist.
-	endpointUnresponsive      bool
-	host                      *cluster.Host // the host that failed to connect or respond
-	err                       error         // the connection or response error
-	trippedCircuitBreakerName string        // the connection pool limit that was hit
+	endpointUnresponsive bool
+	host                 *cluster.Host // the host that failed to connect or respond
+	err                  error         // the connection or response error
+	breaker              string        // the connection pool limit that was hit
 }
 
 // waitForRetry decides whether to retry after the failed attempt f. If so, it
@@ -311,29 +309,29 @@ type upstreamAttemptFailure struct {
 //   - The connection stopped accepting requests before the headers were sent.
 //     This applies to all methods. It cannot happen in Envoy, which picks a
 //     connection and writes to it in one step.
-func (e *exchange) waitForRetry(f *upstreamAttemptFailure) bool {
+func (e *exchange) waitForRetry(f *failure) bool {
 	s := &e.fwd.retry
 	switch {
-	case f.requestEndReason == endReasonRetriableResponse: // decided when the response arrived
-	case e.fwd.deadlines.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.fwd.body.holdForRetry():
+	case f.endReason == endReasonRetriableResponse: // decided when the response arrived
+	case e.fwd.deadlines.clientAborted() || e.phase != phaseAwaitingResponse || !e.fwd.body.holdForRetry():
 		return false
-	case (f.requestNotSent || f.reusedConnWasClosed && isIdempotent(e.fwd.req.Method) && !s.requestNotRetriable) &&
-		!s.disallowTransparentRetry:
-		s.disallowTransparentRetry = true
-		e.fwd.env.Stats.Retries.Add(1)
+	case (f.requestNotSent || f.staleConn && isIdempotent(e.fwd.req.Method) && !s.requestNotRetriable) &&
+		!s.noTransparentRetry:
+		s.noTransparentRetry = true
+		e.fwd.proxy.Stats.Retries.Add(1)
 		return true
 	case s.retryOn&f.retryOnConditions == 0 || !e.acquireRetrySlot():
 		return false
 	}
-	e.fwd.env.Stats.Retries.Add(1)
+	e.fwd.proxy.Stats.Retries.Add(1)
 	e.fwd.deadlines.sleep(s.nextBackoff(e.fwd.attemptIndex))
-	e.fwd.deadlines.markCachedClockStale()
+	e.fwd.deadlines.markClockStale()
 	// The timeout becomes the cause of the failure.
-	if expired := e.fwd.deadlines.whichTimeoutExpired(); expired != nil {
-		f.requestEndReason = expired
+	if expired := e.fwd.deadlines.expiredTimeout(); expired != nil {
+		f.endReason = expired
 		return false
 	}
-	return !e.fwd.deadlines.hasClientAborted() && e.fwd.body.errorReply.Load() == nil
+	return !e.fwd.deadlines.clientAborted() && e.fwd.body.errorReply.Load() == nil
 }
 
 // acquireRetrySlot reports whether the retry policy's limit and the cluster's
@@ -343,7 +341,7 @@ func (e *exchange) acquireRetrySlot() bool {
 	s := &e.fwd.retry
 	switch {
 	case e.fwd.attemptIndex < s.maxRetries && e.fwd.cluster.TryBeginRetry():
-		s.holdsRetrySlot = true
+		s.holdsSlot = true
 		return true
 	case e.fwd.attemptIndex < s.maxRetries:
 		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
@@ -405,34 +403,34 @@ func isIdempotent(method string) bool {
 
 // replyWithFailure sends the local reply for f, the failure of the last
 // attempt.
-func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
-	if e.fwd.deadlines.hasClientAborted() {
+func (e *exchange) replyWithFailure(f *failure) {
+	if e.fwd.deadlines.clientAborted() {
 		return // recorded by finish
 	}
 	if r := e.fwd.body.errorReply.Load(); r != nil { // the client's fault, not the endpoint's
 		e.sendLocalReply(*r)
 		return
 	}
-	t := e.getOrAllocRarelyUsedState()
-	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.trippedCircuitBreakerName
+	t := e.ensureOptional()
+	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.breaker
 	// Two in a row are not a race.
-	t.reusedConnection = f.reusedConnWasClosed && !e.fwd.retry.disallowTransparentRetry
+	t.reusedConnection = f.staleConn && !e.fwd.retry.noTransparentRetry
 	var r filter.Reply
 	switch {
-	case f.requestEndReason == endReasonConfigChanged:
-		e.denyOrResetAfterConfigChange()
+	case f.endReason == endReasonConfigChanged:
+		e.endAfterRecheck()
 		return
 	case f.hasFlag(reasonIsTimeout):
-		r = e.recordTimeoutAndBuildReply(f.requestEndReason)
+		r = e.timeoutReply(f.endReason)
 	case f.responseCodeDetails == "{}":
-		r = f.localReplyForUpstreamReset(f.transportFailureReason, e.fwd.attemptIndex > 0)
+		r = f.resetReply(f.transportReason, e.fwd.attemptIndex > 0)
 	default:
 		r = f.localReply()
 	}
-	if f.requestEndReason == endReasonConnPoolOverflow {
+	if f.endReason == endReasonConnPoolOverflow {
 		r.Headers = []string{"x-envoy-overloaded", "true"}
 	}
-	e.fwd.rec.UpstreamTransportFailureReason = f.transportFailureReason
+	e.fwd.rec.UpstreamTransportFailureReason = f.transportReason
 	e.sendLocalReply(r)
 }
 
@@ -440,7 +438,7 @@ func (e *exchange) replyWithFailure(f *upstreamAttemptFailure) {
 // cause and resets both streams, so that the client can detect that the
 // response is incomplete.
 func (e *exchange) abortResponse(err error) {
-	if e.fwd.deadlines.hasClientAborted() {
+	if e.fwd.deadlines.clientAborted() {
 		// A client that requested "Connection: close" disconnects as soon as it
 		// has the last byte, possibly before the proxy has seen the end of the
 		// body. Such a response is complete.
@@ -449,14 +447,14 @@ func (e *exchange) abortResponse(err error) {
 		}
 		return
 	}
-	switch reason := e.fwd.classifyStreamError(err).requestEndReason; {
+	switch reason := e.fwd.classifyStreamError(err).endReason; {
 	case reason == endReasonConfigChanged:
-		e.recordEndedByConfigChange()
+		e.recordRecheckEnd()
 	case !reason.hasFlag(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
-		e.responseFilters.isFilterOrMemoryError(err):
+		e.responseFilters.isLocalError(err):
 		e.recordBodyFilterError(err)
 	default:
-		t := e.getOrAllocRarelyUsedState()
+		t := e.ensureOptional()
 		t.cause = failures.CutOff
 		if reason.hasFlag(reasonIsTimeout) {
 			t.cause, t.timeoutEndReason = reason.cause, reason
@@ -464,7 +462,7 @@ func (e *exchange) abortResponse(err error) {
 		if reason == endReasonConnTerminated && e.fwd.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}
-		e.recordFlagAndDetails(reason.responseFlag, reason.formatMidResponseResetDetails())
+		e.recordReason(reason.responseFlag, reason.lateResetDetails())
 	}
 	e.fwd.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
@@ -473,36 +471,36 @@ func (e *exchange) abortResponse(err error) {
 // recordBodyFilterError records why the response body could not be passed
 // through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
-	r := endReasonFilterError.newLocalReplyWithExplanation("a filter failed to process the response body: " + err.Error())
+	r := endReasonFilterError.explainedReply("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
 		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
 		r = filter.Reply{
-			ResponseFlag: reported.ResponseFlag, ResponseCodeDetails: cmp.Or(reported.ResponseCodeDetails,
-				r.ResponseCodeDetails), Cause: cmp.Or(reported.Cause, r.Cause),
+			ResponseFlag: reported.ResponseFlag, Details: cmp.Or(reported.Details,
+				r.Details), Cause: cmp.Or(reported.Cause, r.Cause),
 			Reason: reported.Reason,
 		}
 	}
-	e.recordFlagAndDetails(r.ResponseFlag, r.ResponseCodeDetails)
-	t := e.getOrAllocRarelyUsedState()
+	e.recordReason(r.ResponseFlag, r.Details)
+	t := e.ensureOptional()
 	t.cause, t.reason = r.Cause, r.Reason
 }
 
 // recordDownstreamReset records that the client reset the request or
 // disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
-	e.fwd.env.Stats.DownstreamReset.Add(1)
+	e.fwd.proxy.Stats.DownstreamReset.Add(1)
 	k := endReasonClientDisconnected
 	if reason := e.fwd.deadlines.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
 		!reason.ConnLost {
 		k = endReasonClientReset
 	}
-	e.recordFlagAndDetails(k.responseFlag, k.responseCodeDetails)
+	e.recordReason(k.responseFlag, k.responseCodeDetails)
 }
 
-// recordFlagAndDetails adds the response flag to the telemetry record, and sets
-// the response code details unless the argument details is empty.
-func (e *exchange) recordFlagAndDetails(flag telemetry.Flag, details string) {
+// recordReason adds the response flag to the telemetry record, and sets the
+// response code details unless the argument details is empty.
+func (e *exchange) recordReason(flag telemetry.Flag, details string) {
 	e.fwd.rec.Flags.Set(flag)
 	if details != "" {
 		e.fwd.rec.ResponseCodeDetails = details

@@ -27,19 +27,18 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 // TestResetRepliesMatchEnvoy verifies the details and body for an attempt that
 // is reset before or during its response.
 func TestResetRepliesMatchEnvoy(t *testing.T) {
-	r := endReasonConnectFailure.localReplyForUpstreamReset("delayed connect error: Connection refused", true)
-	if r.Status != 503 || r.ResponseFlag != telemetry.FlagUpstreamConnectionFailure ||
-		r.ResponseCodeDetails !=
-			"upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
+	r := endReasonConnectFailure.resetReply("delayed connect error: Connection refused", true)
+	if r.Status != 503 || r.ResponseFlag != telemetry.FlagUpstreamConnectionFailure || r.Details !=
+		"upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
 		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 			"remote connection failure" {
-		t.Errorf("localReplyForUpstreamReset() = %+v, want Envoy's 503 UF reply for a retried connection failure", r)
+		t.Errorf("resetReply() = %+v, want Envoy's 503 UF reply for a retried connection failure", r)
 	}
-	if got := endReasonConnTerminated.formatMidResponseResetDetails(); got !=
+	if got := endReasonConnTerminated.lateResetDetails(); got !=
 		"upstream_reset_after_response_started{connection_termination}" {
 		t.Errorf("reset details = %q, want upstream_reset_after_response_started with connection_termination", got)
 	}
-	if got := endReasonStreamIdleTimeout.formatMidResponseResetDetails(); got != "stream_idle_timeout" {
+	if got := endReasonStreamIdleTimeout.lateResetDetails(); got != "stream_idle_timeout" {
 		t.Errorf("reset details = %q, want stream_idle_timeout", got)
 	}
 	if got := endReasonConnPoolOverflow.localReply().Body; got !=

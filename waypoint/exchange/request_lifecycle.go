@@ -27,7 +27,7 @@ type exchange struct {
 	// so release resets each of them separately.
 	recheck         *recheckState
 	responseFilters *bodyFilterChain // nil until a filter uses a response body
-	fwd             attempt
+	fwd             forwarder
 	x               filter.Exchange
 
 	onReset    func(*message.ResetError)
@@ -39,32 +39,32 @@ type exchange struct {
 // cleanup. A single assignment clears them, so a new field cannot leak into the
 // next request.
 type requestState struct {
-	downstream      message.Stream
-	chain           *compiled.Chain
-	httpConnManager *compiled.HTTPManager
+	downstream message.Stream
+	chain      *compiled.Chain
+	hcm        *compiled.HTTPManager
 
 	phase requestPhase
-	// acceptedByAllFilters is true once all filters have accepted the request.
-	// The route's response rules then also apply to local replies.
-	acceptedByAllFilters bool
-	routed               bool // route is set, possibly to nil
+	// accepted is true once all filters have accepted the request. The route's
+	// response rules then also apply to local replies.
+	accepted bool
+	routed   bool // route is set, possibly to nil
 
-	requestHasNoBody bool // the request has no body
-	isHEAD           bool // the response must have no body
-	isGRPC           bool // local replies use gRPC
-	noResponseBody   bool // the response ends with its headers
-	// gotORCAReportInHeaders is true if the response headers had the endpoint's
-	// load report, so the trailers are not checked for one.
-	gotORCAReportInHeaders bool
-	filtersRunCount        int // filters that have seen the request
+	noRequestBody  bool // the request has no body
+	isHEAD         bool // the response must have no body
+	isGRPC         bool // local replies use gRPC
+	noResponseBody bool // the response ends with its headers
+	// gotLoadReport is true if the response headers had the endpoint's load
+	// report, so the trailers are not checked for one.
+	gotLoadReport bool
+	filtersRun    int // filters that have seen the request
 
 	weightedCluster *route.WeightedCluster
-	optionalState   *optionalRequestState // nil until it is needed
+	optional        *optionalState // nil until it is needed
 
 	span tracing.Span
-	// spanNameFromGateway is the span name that a downstream gateway assigned
-	// to the request. It takes precedence over the route's operation name.
-	spanNameFromGateway string
+	// gatewaySpanName is the span name that a downstream gateway assigned to
+	// the request. It takes precedence over the route's operation name.
+	gatewaySpanName string
 	// responseDuration is the time until the response was complete. It is set
 	// only if the proxy then waited for the client to finish sending.
 	responseDuration time.Duration
@@ -84,33 +84,33 @@ const (
 	phaseComplete
 )
 
-// optionalRequestState holds the state that few requests need. It is allocated
-// on demand.
-type optionalRequestState struct {
-	requestFailureInfo                // set if the request fails
-	hashCookies           []string    // Set-Cookie values from hash policies
-	pendingLocalReplyBody string      // held here until a filter accesses it
-	heldByFilters         reservation // from TryReserveMemory
-	endCallbacks          []func()    // registered by filters with OnEnd
+// optionalState holds the state that few requests need. It is allocated on
+// demand.
+type optionalState struct {
+	failureInfo               // set if the request fails
+	hashCookies   []string    // Set-Cookie values from hash policies
+	replyBody     string      // held here until a filter accesses it
+	heldByFilters reservation // from TryReserveMemory
+	endCallbacks  []func()    // registered by filters with OnEnd
 }
 
-// getOrAllocRarelyUsedState returns the state that few requests need, and
-// allocates it on first use.
-func (e *exchange) getOrAllocRarelyUsedState() *optionalRequestState {
-	if e.optionalState == nil {
-		e.optionalState = new(optionalRequestState)
+// ensureOptional returns the state that few requests need, and allocates it on
+// first use.
+func (e *exchange) ensureOptional() *optionalState {
+	if e.optional == nil {
+		e.optional = new(optionalState)
 	}
-	return e.optionalState
+	return e.optional
 }
 
-// releaseFilterResources calls the filters' OnEnd callbacks and releases the
-// memory that they reserved.
-func (e *exchange) releaseFilterResources() {
-	if e.optionalState != nil {
-		for _, f := range e.optionalState.endCallbacks {
+// releaseFilters calls the filters' OnEnd callbacks and releases the memory
+// that they reserved.
+func (e *exchange) releaseFilters() {
+	if e.optional != nil {
+		for _, f := range e.optional.endCallbacks {
 			f()
 		}
-		e.optionalState.heldByFilters.release()
+		e.optional.heldByFilters.release()
 	}
 }
 
@@ -127,42 +127,42 @@ func newExchange() *exchange {
 // The argument shared must be true if other streams use conn concurrently.
 // Filters then get a copy of conn. The argument chains looks up the request's
 // filter chain again after a configuration push, and may be nil.
-func (env *HTTPProxy) serveRequest(
-	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains FilterChainResolver,
+func (env *Proxy) serveRequest(
+	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
 ) {
-	e := env.exchangePool.get()
+	e := env.pool.get()
 	if e.x.Conn = conn; shared {
-		e.connCopy, e.recheck.downstreamConnBeforeCopy = *conn, conn
+		e.connCopy, e.recheck.sharedConn = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
-	e.fwd.env, e.downstream, e.chain, e.httpConnManager, e.recheck.chainResolver = env, down, chain, chain.HTTP, chains
+	e.fwd.proxy, e.downstream, e.chain, e.hcm, e.recheck.chains = env, down, chain, chain.HTTP, chains
 	handler := e.run()
 	// A tunnel may stay open for hours, and must not hold on to its exchange.
 	e.release()
 	if handler != nil {
-		handler.Serve(down.(tunnelCapableStream).AsTunnelConn())
+		handler.Serve(down.(tunnelStream).AsTunnelConn())
 	}
 }
 
 // run processes the request, from reading its headers to logging its telemetry
 // record. If the request opened a tunnel, run returns the tunnel's handler.
-func (e *exchange) run() (handler ConnectTunnelHandler) {
-	end, err := readHeadWithTimeout(e.downstream, &e.fwd.req, e.httpConnManager.RequestHeadersTimeout)
+func (e *exchange) run() (handler TunnelHandler) {
+	end, err := readHeadWithTimeout(e.downstream, &e.fwd.req, e.hcm.RequestHeadersTimeout)
 	if err != nil && !errors.Is(err, errHeadersTimeout) && message.AsMalformed(err) == nil {
 		return nil // the client sent no request
 	}
-	e.fwd.env.Stats.Requests.Add(1)
-	active := e.fwd.env.Stats.Active.Add(1)
+	e.fwd.proxy.Stats.Requests.Add(1)
+	active := e.fwd.proxy.Stats.Active.Add(1)
 	e.initRequest(end)
-	defer e.fwd.env.Stats.Active.Add(-1)
+	defer e.fwd.proxy.Stats.Active.Add(-1)
 	e.downstream.OnReset(e.onReset)
-	e.fwd.deadlines.startStreamTimers(e.httpConnManager, end)
+	e.fwd.deadlines.startStreamTimers(e.hcm, end)
 	defer e.fwd.deadlines.stopStreamTimers()
 	if errors.Is(err, errHeadersTimeout) {
 		e.sendLocalReply(endReasonRequestHeadersTimeout.localReply())
 	} else if err != nil {
-		e.sendLocalReply(e.malformedRequestReply(message.AsMalformed(err)))
-	} else if !e.fwd.env.RequestMemoryLimiter.AdmitIfMemoryAvailable(active, e.x.Conn.RemoteAddr) {
+		e.sendLocalReply(e.malformedReply(message.AsMalformed(err)))
+	} else if !e.fwd.proxy.Admission.Admit(active, e.x.Conn.RemoteAddr) {
 		e.rejectForLowMemory()
 	} else if e.prepareRequest() && e.runRequestFilters() {
 		handler = e.forwardRequest()
@@ -174,14 +174,14 @@ func (e *exchange) run() (handler ConnectTunnelHandler) {
 // initRequest initializes e from the request headers. end is true if the
 // request has no body.
 func (e *exchange) initRequest(end bool) {
-	e.requestHasNoBody = end
+	e.noRequestBody = end
 	e.isGRPC = message.IsGRPC(e.fwd.req.Fields.Value(header.ContentType))
 	e.isHEAD = e.fwd.req.Method == http.MethodHead
 
 	e.fwd.deadlines.start = time.Now()
-	e.initTelemetryRecord()
-	if e.httpConnManager.Routes != nil {
-		e.x.IgnorePathParameters = e.httpConnManager.Routes.IgnorePathParameters
+	e.initRecord()
+	if e.hcm.Routes != nil {
+		e.x.IgnorePathParameters = e.hcm.Routes.IgnorePathParameters
 	}
 	e.x.Request, e.x.Response, e.x.Record = &e.fwd.req, nil, &e.fwd.rec
 	e.fwd.body.none = end
@@ -195,33 +195,33 @@ func (e *exchange) runRequestFilters() bool {
 		return false
 	}
 	// Filters may block, and the clock is not read until they have all run.
-	e.fwd.deadlines.markCachedClockStale()
-	e.recheck.requestSnapshots.Save(&e.x)
-	for i := range e.httpConnManager.Filters {
-		f := &e.httpConnManager.Filters[i]
-		e.filtersRunCount = i + 1
+	e.fwd.deadlines.markClockStale()
+	e.recheck.snapshots.Save(&e.x)
+	for i := range e.hcm.Filters {
+		f := &e.hcm.Filters[i]
+		e.filtersRun = i + 1
 		switch f.Request(&e.x) {
 		case filter.Stop:
-			e.sendLocalReply(e.x.TakePendingLocalReply())
+			e.sendLocalReply(e.x.TakeReply())
 			return false
 		case filter.Abandon:
 			e.abandonRequest()
 			return false
 		}
 		if f.IsRecheckStage {
-			e.recheck.requestSnapshots.Save(&e.x)
+			e.recheck.snapshots.Save(&e.x)
 		}
 	}
 	if !e.fwd.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.fwd.body.recordReadError(e.fwd.body.applyNewFiltersToBuffer()); e.fwd.body.errorReply.Load() != nil {
+		if e.fwd.body.recordReadError(e.fwd.body.applyNewFilters()); e.fwd.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
 	}
 	// The client may have disconnected while a filter was blocked.
-	return !e.fwd.deadlines.hasClientAborted()
+	return !e.fwd.deadlines.clientAborted()
 }
 
 // abandonRequest ends a request after a filter has returned [filter.Abandon],
@@ -230,15 +230,15 @@ func (e *exchange) runRequestFilters() bool {
 // sends the corresponding local reply. If the client has disconnected, it sends
 // nothing.
 func (e *exchange) abandonRequest() {
-	if e.fwd.deadlines.hasClientAborted() {
+	if e.fwd.deadlines.clientAborted() {
 		return
 	}
 	if r := e.fwd.body.errorReply.Load(); r != nil {
 		e.sendLocalReply(*r)
 		return
 	}
-	if expired := e.fwd.deadlines.whichTimeoutExpired(); expired.hasFlag(reasonIsStreamTimeout) {
-		e.sendLocalReply(e.recordTimeoutAndBuildReply(expired))
+	if expired := e.fwd.deadlines.expiredTimeout(); expired.hasFlag(reasonIsStreamTimeout) {
+		e.sendLocalReply(e.timeoutReply(expired))
 		return
 	}
 	e.downstream.Reset(message.InternalError) // the client is about to disconnect
@@ -259,11 +259,11 @@ func (e *exchange) rejectForLowMemory() {
 // local reply, which is then sent to the client instead.
 func (e *exchange) runResponseFilters(head *message.Head, end bool) bool {
 	e.x.Response, e.noResponseBody = head, end
-	if !e.acceptedByAllFilters && !e.runLocalReplyObservers() {
+	if !e.accepted && !e.runLocalReplyObservers() {
 		return false
 	}
-	for i := e.filtersRunCount - 1; i >= 0; i-- {
-		if r := e.httpConnManager.Filters[i].Responder; r != nil {
+	for i := e.filtersRun - 1; i >= 0; i-- {
+		if r := e.hcm.Filters[i].Responder; r != nil {
 			if r.Response(&e.x); e.x.HasReply() {
 				return false
 			}
@@ -279,8 +279,8 @@ func (e *exchange) runLocalReplyObservers() bool {
 	if !e.isRoutable() {
 		return true
 	}
-	for i := len(e.httpConnManager.Filters) - 1; i >= e.filtersRunCount; i-- {
-		if b, ok := e.httpConnManager.Filters[i].HTTPFilter.(filter.LocalReplyObserver); ok {
+	for i := len(e.hcm.Filters) - 1; i >= e.filtersRun; i-- {
+		if b, ok := e.hcm.Filters[i].HTTPFilter.(filter.LocalReplyObserver); ok {
 			if b.OnLocalReply(&e.x); e.x.HasReply() {
 				return false
 			}
@@ -291,14 +291,14 @@ func (e *exchange) runLocalReplyObservers() bool {
 
 // isRoutable reports whether the request headers have been normalized and
 // sanitized, so that they may be matched against routes.
-func (e *exchange) isRoutable() bool { return e.filtersRunCount > 0 || e.routed }
+func (e *exchange) isRoutable() bool { return e.filtersRun > 0 || e.routed }
 
 // release resets e and returns it to the pool. By then no other goroutine may
 // refer to e: the timers have been stopped, the goroutine that copies the
 // request body has exited, and release unregisters the reset callback.
 func (e *exchange) release() {
-	env := e.fwd.env
-	e.releaseFilterResources()
+	env := e.fwd.proxy
+	e.releaseFilters()
 	e.downstream.OnReset(nil)
 
 	e.fwd.release()
@@ -307,69 +307,68 @@ func (e *exchange) release() {
 		e.responseFilters.release()
 	}
 	if e.x.Conn == &e.connCopy {
-		e.connCopy, e.recheck.downstreamConnBeforeCopy = filter.Conn{}, nil
+		e.connCopy, e.recheck.sharedConn = filter.Conn{}, nil
 	}
 	e.x.Reset()
 	e.requestState = requestState{}
-	env.exchangePool.idleExchanges.Put(e)
+	env.pool.idle.Put(e)
 }
 
 // reset clears s for reuse by the next request. It needs no lock. The goroutine
 // that applies a configuration push accesses s only while the request has an
 // upstream stream, and by now that stream has ended.
 func (s *recheckState) reset() {
-	s.requestSnapshots.Reset()
+	s.snapshots.Reset()
 	if s.responseStarted.Load() {
 		s.responseStarted.Store(false)
 	}
 	s.drainTimer.Stop()
-	s.chainResolver, s.lastCheckedFilterChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
+	s.chains, s.checkedChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
 }
 
-// An exchangePool reuses exchanges across requests. It holds a weak pointer to
-// every exchange that it has allocated, so that in-flight requests can be found
-// after a configuration change without registering each request. Exchanges that
-// have been garbage collected are dropped from the list.
+// An pool reuses exchanges across requests. It holds a weak pointer to every
+// exchange that it has allocated, so that in-flight requests can be found after
+// a configuration change without registering each request. Exchanges that have
+// been garbage collected are dropped from the list.
 type exchangePool struct {
-	idleExchanges sync.Pool
+	idle sync.Pool
 
-	mu                 sync.Mutex
-	allocatedExchanges []weak.Pointer[exchange]
+	mu  sync.Mutex
+	all []weak.Pointer[exchange]
 }
 
 func (x *exchangePool) get() *exchange {
-	if e, ok := x.idleExchanges.Get().(*exchange); ok {
+	if e, ok := x.idle.Get().(*exchange); ok {
 		return e
 	}
 	e := newExchange()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if len(x.allocatedExchanges) == cap(x.allocatedExchanges) { // the slice is about to grow
-		x.pruneCollectedLocked()
+	if len(x.all) == cap(x.all) { // the slice is about to grow
+		x.pruneLocked()
 	}
-	x.allocatedExchanges = append(x.allocatedExchanges, weak.Make(e))
+	x.all = append(x.all, weak.Make(e))
 	return e
 }
 
-// liveExchanges returns all exchanges that have not been garbage collected,
-// both in flight and idle.
-func (x *exchangePool) liveExchanges() []*exchange {
+// live returns all exchanges that have not been garbage collected, both in
+// flight and idle.
+func (x *exchangePool) live() []*exchange {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.pruneCollectedLocked()
+	return x.pruneLocked()
 }
 
-// pruneCollectedLocked removes garbage-collected exchanges from
-// x.allocatedExchanges and returns the remaining ones. The caller must hold
-// x.mu.
-func (x *exchangePool) pruneCollectedLocked() (all []*exchange) {
-	kept := x.allocatedExchanges[:0]
-	for _, p := range x.allocatedExchanges {
+// pruneLocked removes garbage-collected exchanges from x.all and returns the
+// remaining ones. The caller must hold x.mu.
+func (x *exchangePool) pruneLocked() (all []*exchange) {
+	kept := x.all[:0]
+	for _, p := range x.all {
 		if e := p.Value(); e != nil {
 			kept, all = append(kept, p), append(all, e)
 		}
 	}
-	clear(x.allocatedExchanges[len(kept):])
-	x.allocatedExchanges = kept
+	clear(x.all[len(kept):])
+	x.all = kept
 	return all
 }

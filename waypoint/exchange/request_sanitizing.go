@@ -20,8 +20,8 @@ import (
 // prepareRequest validates, normalizes and sanitizes the request headers before
 // filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
-	if !e.checkAuthorityAndPath() ||
-		(e.httpConnManager.RejectUnderscores || e.httpConnManager.DropUnderscores) && !e.checkHeaderNameUnderscores() ||
+	if !e.checkTarget() ||
+		(e.hcm.RejectUnderscores || e.hcm.DropUnderscores) && !e.checkUnderscores() ||
 		!e.normalizePath() {
 		return false
 	}
@@ -32,7 +32,7 @@ func (e *exchange) prepareRequest() bool {
 		return false
 	}
 	// istiod sets this, which leaves the 100 response to the backend.
-	if !e.httpConnManager.Proxy100Continue {
+	if !e.hcm.Proxy100Continue {
 		e.send100Continue()
 	}
 	e.assignRequestID()
@@ -58,7 +58,7 @@ func (e *exchange) send100Continue() {
 // because its port is part of the destination.
 func (e *exchange) normalizeHost() {
 	h := &e.fwd.req
-	if !e.httpConnManager.StripAnyPort && !e.httpConnManager.StripMatchingPort && !e.httpConnManager.StripHostDot ||
+	if !e.hcm.StripAnyPort && !e.hcm.StripMatchingPort && !e.hcm.StripHostDot ||
 		h.Method == http.MethodConnect {
 		return
 	}
@@ -66,11 +66,11 @@ func (e *exchange) normalizeHost() {
 	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
 		host, port = host[:i], host[i:]
 	}
-	if e.httpConnManager.StripHostDot {
+	if e.hcm.StripHostDot {
 		host = strings.TrimSuffix(host, ".")
 	}
-	if e.httpConnManager.StripAnyPort ||
-		e.httpConnManager.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
+	if e.hcm.StripAnyPort ||
+		e.hcm.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.LocalAddr.Port())) {
 		port = ""
 	}
 	if len(host)+len(port) < len(h.Authority) {
@@ -78,9 +78,9 @@ func (e *exchange) normalizeHost() {
 	}
 }
 
-// checkAuthorityAndPath normalizes the authority and validates the authority
-// and path. It returns false if it has rejected the request.
-func (e *exchange) checkAuthorityAndPath() bool {
+// checkTarget normalizes the authority and validates the authority and path. It
+// returns false if it has rejected the request.
+func (e *exchange) checkTarget() bool {
 	h := &e.fwd.req
 	e.normalizeHost()
 	switch {
@@ -111,7 +111,7 @@ func (e *exchange) checkUpgrade() bool {
 	if token == "" {
 		return true
 	}
-	for _, allowed := range e.httpConnManager.Upgrades {
+	for _, allowed := range e.hcm.Upgrades {
 		if strings.EqualFold(allowed, token) {
 			return true
 		}
@@ -119,7 +119,7 @@ func (e *exchange) checkUpgrade() bool {
 	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.sendLocalReply(endReasonUpgradeRejected.newLocalReplyWithExplanation(token))
+	e.sendLocalReply(endReasonUpgradeRejected.explainedReply(token))
 	return false
 }
 
@@ -142,17 +142,17 @@ func (e *exchange) normalizePath() bool {
 		return true
 	}
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
-		Normalize:    e.httpConnManager.NormalizePath,
-		MergeSlashes: e.httpConnManager.MergeSlashes,
-		UnescapeSlashes: e.httpConnManager.EscapedSlashes !=
+		Normalize:    e.hcm.NormalizePath,
+		MergeSlashes: e.hcm.MergeSlashes,
+		UnescapeSlashes: e.hcm.EscapedSlashes !=
 			hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
-			e.httpConnManager.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
+			e.hcm.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
-	case !ok, unescaped && e.httpConnManager.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
+	case !ok, unescaped && e.hcm.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
 		e.sendLocalReply(endReasonBadPath.localReply())
 		return false
-	case unescaped && e.httpConnManager.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
+	case unescaped && e.hcm.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
 		r := endReasonEscapedSlashRedirect.localReply()
 		r.Headers = []string{"location", path}
 		e.sendLocalReply(r)
@@ -196,27 +196,26 @@ var internalHeaderNames = [...]string{
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
-// headersIdentifyingCaller are headers that identify the calling service. They
-// are removed if use_remote_address is set, because the client is then outside
-// the mesh.
-var headersIdentifyingCaller = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
+// callerHeaders are headers that identify the calling service. They are removed
+// if use_remote_address is set, because the client is then outside the mesh.
+var callerHeaders = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitizeHeaders removes the headers that a client must not set, and sets
 // x-forwarded-proto, x-forwarded-port and the scheme.
 func (e *exchange) sanitizeHeaders() {
 	h := &e.fwd.req
-	if e.httpConnManager.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
-		e.spanNameFromGateway = h.Fields.Value(header.XEnvoyDecoratorOperation)
+	if e.hcm.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
+		e.gatewaySpanName = h.Fields.Value(header.XEnvoyDecoratorOperation)
 	}
 	h.Fields.DelFunc(func(f *header.Field) bool {
 		if f.WellKnownID == header.Other {
 			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) ||
-				e.httpConnManager.UseRemoteAddress && slices.Contains(headersIdentifyingCaller[:], f.Name)
+				e.hcm.UseRemoteAddress && slices.Contains(callerHeaders[:], f.Name)
 		}
 		return internalHeaders.Has(f.WellKnownID) ||
-			f.WellKnownID == header.XForwardedClientCert && !e.forwardsClientCertHeader()
+			f.WellKnownID == header.XForwardedClientCert && !e.forwardsXFCC()
 	})
-	if routes := e.httpConnManager.Routes; routes != nil {
+	if routes := e.hcm.Routes; routes != nil {
 		for _, name := range routes.InternalOnlyHeaders {
 			h.Fields.DelByName(name)
 		}
@@ -226,10 +225,10 @@ func (e *exchange) sanitizeHeaders() {
 		scheme = "https"
 	}
 	// No downstream proxy is trusted.
-	atEdge := e.httpConnManager.UseRemoteAddress && e.httpConnManager.XFFTrustedHops == 0
+	atEdge := e.hcm.UseRemoteAddress && e.hcm.XFFTrustedHops == 0
 	switch {
 	case !h.Fields.HasAny(gatewayHeaders):
-	case atEdge || !e.fwd.env.IdentitiesTrustedForXFF.Matches(e.fwd.rec.PeerPrincipal):
+	case atEdge || !e.fwd.proxy.TrustedGateways.Matches(e.fwd.rec.PeerPrincipal):
 		h.Fields.DelFunc(func(f *header.Field) bool { return gatewayHeaders.Has(f.WellKnownID) })
 	case h.Fields.Has(header.XEnvoyOriginalPath):
 		e.fwd.rec.OriginalPathFromClient = true
@@ -247,22 +246,22 @@ func (e *exchange) sanitizeHeaders() {
 		}
 	}
 	h.Scheme = cmp.Or(h.Scheme, scheme)
-	if local := e.x.Conn.LocalAddr; e.httpConnManager.AppendXForwardedPort && local.IsValid() &&
+	if local := e.x.Conn.LocalAddr; e.hcm.AppendXForwardedPort && local.IsValid() &&
 		(atEdge || !h.Fields.Has(header.XForwardedPort)) {
 		h.Fields.Set(header.XForwardedPort, strconv.Itoa(int(local.Port())))
 	}
 }
 
-// forwardsClientCertHeader reports whether the client's x-forwarded-client-cert
-// header is passed to the upstream. As in Envoy, the mode ALWAYS_FORWARD_ONLY
-// always passes it, and FORWARD_ONLY passes it only on mutual TLS connections.
-// A connection inside an HBONE tunnel does not count as mutual TLS.
+// forwardsXFCC reports whether the client's x-forwarded-client-cert header is
+// passed to the upstream. As in Envoy, the mode ALWAYS_FORWARD_ONLY always
+// passes it, and FORWARD_ONLY passes it only on mutual TLS connections. A
+// connection inside an HBONE tunnel does not count as mutual TLS.
 //
 // istiod sets the modes APPEND_FORWARD and SANITIZE_SET on the HBONE port. They
 // have no effect there, because that port serves only CONNECT requests, which
 // are not forwarded.
-func (e *exchange) forwardsClientCertHeader() bool {
-	mode := e.httpConnManager.ClientCert
+func (e *exchange) forwardsXFCC() bool {
+	mode := e.hcm.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
 		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
@@ -271,16 +270,16 @@ func (e *exchange) forwardsClientCertHeader() bool {
 // record, and starts the request's span.
 func (e *exchange) assignRequestID() {
 	h := &e.fwd.req
-	if h.Method == http.MethodConnect && h.Upgrade == "" && e.httpConnManager.Tracer == nil {
+	if h.Method == http.MethodConnect && h.Upgrade == "" && e.hcm.Tracer == nil {
 		// The CONNECT request is not forwarded, so an ID would be unused.
 		return
 	}
 	// The client is outside the mesh.
-	replace := e.httpConnManager.UseRemoteAddress && !e.httpConnManager.PreserveRequestID
-	if e.httpConnManager.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
-		h.Fields.Set(header.XRequestID, e.fwd.env.NewRequestID())
+	replace := e.hcm.UseRemoteAddress && !e.hcm.PreserveRequestID
+	if e.hcm.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
+		h.Fields.Set(header.XRequestID, e.fwd.proxy.NewRequestID())
 	}
-	if e.httpConnManager.Tracer != nil {
+	if e.hcm.Tracer != nil {
 		e.startSpan()
 	}
 	e.fwd.rec.RequestID = h.Fields.Value(header.XRequestID)
@@ -302,23 +301,23 @@ func (e *exchange) assignRequestID() {
 // CONNECT request always uses the remote address, because ipBlocks are matched
 // against it.
 //
-// If [HTTPProxy.IdentitiesTrustedForXFF] is set, only those gateways can supply
-// the address in a header. An address supplied by any other client is visible
-// only to DENY policies.
+// If [Proxy.TrustedGateways] is set, only those gateways can supply the address
+// in a header. An address supplied by any other client is visible only to DENY
+// policies.
 func (e *exchange) resolveClientAddress() bool {
 	if e.fwd.req.Method == http.MethodConnect {
 		return true
 	}
-	r, fields, hops := &e.fwd.rec, &e.fwd.req.Fields, int(e.httpConnManager.XFFTrustedHops)
-	trusted := e.fwd.env.IdentitiesTrustedForXFF.Matches(r.PeerPrincipal)
+	r, fields, hops := &e.fwd.rec, &e.fwd.req.Fields, int(e.hcm.XFFTrustedHops)
+	trusted := e.fwd.proxy.TrustedGateways.Matches(r.PeerPrincipal)
 	if !trusted {
 		fields.Del(header.XEnvoyExternalAddress)
 	}
-	if e.httpConnManager.UseRemoteAddress {
+	if e.hcm.UseRemoteAddress {
 		hops-- // the peer counts as the last hop
 	}
 	client, ok := addressFromXFF(fields, hops)
-	if len(e.httpConnManager.AddressDetectors) > 0 {
+	if len(e.hcm.AddressDetectors) > 0 {
 		var status int
 		if client, status = e.detectClientAddress(); status != 0 {
 			rejection := endReasonNoClientIP.localReply()
@@ -333,7 +332,7 @@ func (e *exchange) resolveClientAddress() bool {
 	} else if ok {
 		e.x.UntrustedClientAddr = client
 	}
-	if e.httpConnManager.UseRemoteAddress {
+	if e.hcm.UseRemoteAddress {
 		e.setForwardedHeaders()
 	}
 	return true
@@ -343,7 +342,7 @@ func (e *exchange) resolveClientAddress() bool {
 // x-forwarded-for and x-envoy-external-address, as an edge proxy does.
 func (e *exchange) setForwardedHeaders() {
 	fields := &e.fwd.req.Fields
-	if !e.httpConnManager.SkipXFFAppend {
+	if !e.hcm.SkipXFFAppend {
 		e.appendPeerToXFF()
 	}
 	client := e.fwd.rec.DownstreamRemote.Addr()
@@ -362,7 +361,7 @@ func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
 	if skip < 0 || !fields.Has(header.XForwardedFor) {
 		return netip.Addr{}, false
 	}
-	list, _ := fields.GetCommaJoinedValues("x-forwarded-for")
+	list, _ := fields.Joined("x-forwarded-for")
 	for ; skip > 0; skip-- {
 		comma := strings.LastIndexByte(list, ',')
 		if comma < 0 {

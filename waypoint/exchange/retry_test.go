@@ -17,12 +17,12 @@ import (
 const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
 func TestRetryOnMatchesResets(t *testing.T) {
-	any := []*requestEndReason{
+	any := []*endReason{
 		endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream, endReasonRemoteReset,
 		endReasonLocalReset, endReasonConnTerminated, endReasonProtocolError,
 		endReasonPerTryTimeout, endReasonPerTryIdleTimeout, endReasonUpstreamMaxDuration,
 	}
-	for on, want := range map[string][]*requestEndReason{
+	for on, want := range map[string][]*endReason{
 		istiodDefaultRetryOn: {endReasonConnectFailure, endReasonConnectTimeout, endReasonRefusedStream}, "5xx": any,
 		"gateway-error": any,
 		"reset":         any, "retriable-4xx": nil, "": nil,
@@ -43,22 +43,22 @@ func TestRetryOnMatchesResets(t *testing.T) {
 func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
-		f            upstreamAttemptFailure
+		f            failure
 		want         bool
 	}{
-		{"not sent", "POST", upstreamAttemptFailure{requestEndReason: endReasonRefusedStream, requestNotSent: true}, true},
-		{"refused", "GET", upstreamAttemptFailure{requestEndReason: endReasonRefusedStream}, false},
+		{"not sent", "POST", failure{endReason: endReasonRefusedStream, requestNotSent: true}, true},
+		{"refused", "GET", failure{endReason: endReasonRefusedStream}, false},
 		{
 			"a kept connection ended", "GET",
-			upstreamAttemptFailure{requestEndReason: endReasonConnTerminated, reusedConnWasClosed: true}, true,
+			failure{endReason: endReasonConnTerminated, staleConn: true}, true,
 		},
 		{
 			"a kept connection ended", "POST",
-			upstreamAttemptFailure{requestEndReason: endReasonConnTerminated, reusedConnWasClosed: true}, false,
+			failure{endReason: endReasonConnTerminated, staleConn: true}, false,
 		},
 	} {
 		e := &exchange{}
-		e.fwd.env, e.fwd.body.none, e.fwd.req.Method = &HTTPProxy{}, true, c.method
+		e.fwd.proxy, e.fwd.body.none, e.fwd.req.Method = &Proxy{}, true, c.method
 		if got := e.waitForRetry(&c.f); got != c.want {
 			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}
@@ -303,7 +303,7 @@ func TestRetryCountFromHeaders(t *testing.T) {
 func TestClassifySendError(t *testing.T) {
 	for _, c := range []struct {
 		err           error
-		expired       *requestEndReason
+		expired       *endReason
 		clientAborted bool
 		want          string
 	}{
@@ -317,7 +317,7 @@ func TestClassifySendError(t *testing.T) {
 		{err: io.ErrClosedPipe, expired: endReasonRouteTimeout},
 		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
-		a := &attempt{}
+		a := &forwarder{}
 		if a.lease.Stream, a.deadlines.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
 			a.deadlines.downstreamReset.Store(&message.ResetError{})
 		}

@@ -218,7 +218,7 @@ func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 		h = message.Head{Method: first, Authority: h.Path}
 	}
 	if p.stream != nil {
-		if h.Upgrade = h.Fields.RemoveAndGetFirst(header.Upgrade); h.Upgrade != "" {
+		if h.Upgrade = h.Fields.Take(header.Upgrade); h.Upgrade != "" {
 			more = true
 		}
 		_ = p.stream.WriteHead(&h, !more && !h.IsInformational())

@@ -20,9 +20,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// HTTPProxy holds the dependencies and state that all HTTP requests of the
-// process share. Its fields must be set before the first request.
-type HTTPProxy struct {
+// Proxy holds the dependencies and state that all HTTP requests of the process
+// share. Its fields must be set before the first request.
+type Proxy struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. info is
 	// the metadata that the endpoint's proxy sent in its CONNECT response, and
@@ -30,14 +30,14 @@ type HTTPProxy struct {
 	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
 	// NewRequestID returns a new request ID, which is a UUID.
 	NewRequestID func() string
-	// IdentitiesTrustedForXFF lists the identities whose x-forwarded-for header
-	// is trusted. If it is nil, all clients are trusted.
-	IdentitiesTrustedForXFF compiled.IdentityPatterns
+	// TrustedGateways lists the identities whose x-forwarded-for header is
+	// trusted. If it is nil, all clients are trusted.
+	TrustedGateways compiled.IdentityPatterns
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no
 	// part of x.
-	NewTunnelHandler func(x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener) ConnectTunnelHandler
+	NewTunnelHandler func(x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener) TunnelHandler
 	// If Draining is true, HTTP/1.1 responses include "Connection: close", and
 	// an HTTP/2 connection receives a GOAWAY with its next request.
 	Draining atomic.Bool
@@ -49,9 +49,9 @@ type HTTPProxy struct {
 	// MemoryBudget limits the total memory of large headers, of bodies buffered
 	// for filters and of unread received data. If it is nil, there is no limit.
 	MemoryBudget *h2.MemoryBudget
-	// RequestMemoryLimiter decides whether there is enough memory for another
-	// request. If it is nil, all requests are admitted.
-	RequestMemoryLimiter *memory.AdmissionLimiter
+	// Admission decides whether there is enough memory for another request. If
+	// it is nil, all requests are admitted.
+	Admission *memory.AdmissionLimiter
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
 	RouteMetrics *metrics.Routes
@@ -62,14 +62,14 @@ type HTTPProxy struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	dateHeaderCache      dateHeaderCache
-	exchangePool         exchangePool
+	date                 dateHeaderCache
+	pool                 exchangePool
 	usage                clientUsage
-	savedCONNECTRequests recheck.CONNECTRequestCache
+	savedCONNECTRequests recheck.ConnectCache
 }
 
-// A ConnectTunnelHandler serves the traffic inside a CONNECT tunnel.
-type ConnectTunnelHandler interface {
+// A TunnelHandler serves the traffic inside a CONNECT tunnel.
+type TunnelHandler interface {
 	// Serve takes over the tunnel after the response to CONNECT has been sent.
 	// It returns when the tunnel is closed or has been suspended.
 	Serve(t message.TransportConn)

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// initTelemetryRecord initializes the telemetry record from the connection and
-// the request headers.
-func (e *exchange) initTelemetryRecord() {
+// initRecord initializes the telemetry record from the connection and the
+// request headers.
+func (e *exchange) initRecord() {
 	// Assign the fields individually, because release has cleared the Record
 	// and it is too large to copy.
 	r, conn := &e.fwd.rec, e.x.Conn
@@ -27,14 +27,14 @@ func (e *exchange) initTelemetryRecord() {
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.isGRPC
 	r.RequestHeaders = (*telemetryHeaderView)(&e.fwd.req)
-	conn.FillTelemetryRecord(r)
+	conn.FillRecord(r)
 	r.FilterChain = e.chain.Name
-	r.Wanted = e.httpConnManager.LogDetails
+	r.Wanted = e.hcm.LogDetails
 	conn.RecordTunnelStart(r)
 	r.Metadata = (*accessLogMetadata)(e)
 	r.FilterState = (*accessLogFilterState)(e)
 	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.fwd.req, e.downstream.Version())
-	if e.requestHasNoBody {
+	if e.noRequestBody {
 		r.Timing.DownstreamLastRx = telemetry.At(0)
 	}
 }
@@ -61,10 +61,10 @@ func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 		return
 	}
 	e.recordGRPCStatus(trailer)
-	if !e.gotORCAReportInHeaders {
+	if !e.gotLoadReport {
 		e.fwd.lease.Host.RecordLoadReport(trailer)
 	}
-	e.fwd.rec.UpstreamHeaderBytesReceived += headerNamesAndValuesSize(trailer)
+	e.fwd.rec.UpstreamHeaderBytesReceived += fieldsSize(trailer)
 }
 
 // recordGRPCStatus records the status of a gRPC response from f, which holds
@@ -97,10 +97,10 @@ func (e *exchange) emitTelemetry() {
 	if e.fwd.body.detached != nil {
 		e.fwd.body.closeFilterOwnedBodies()
 	}
-	if e.fwd.deadlines.hasClientAborted() && e.phase != phaseComplete {
+	if e.fwd.deadlines.clientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
 	}
-	if !e.acceptedByAllFilters && (r.ResponseCode != 0 || e.fwd.deadlines.hasClientAborted()) && e.chain.ConfigErr == nil {
+	if !e.accepted && (r.ResponseCode != 0 || e.fwd.deadlines.clientAborted()) && e.chain.ConfigErr == nil {
 		// A filter replied, or the client disconnected before the filters
 		// finished. Envoy has routed the request by then, so its records of
 		// denied requests include the route, cluster and service.
@@ -130,32 +130,32 @@ func (e *exchange) emitTelemetry() {
 	if e.hasFailed() {
 		e.diagnoseFailure()
 	} else if diagnosis.IsApplicationError(r) {
-		e.fwd.env.FailureLog.LogApplicationResponse(&diagnosis.FailedRequestInfo{
-			TelemetryRecord: r, Route: e.fwd.route, Cluster: e.fwd.cluster,
+		e.fwd.proxy.FailureLog.LogApplicationResponse(&diagnosis.Failure{
+			Record: r, Route: e.fwd.route, Cluster: e.fwd.cluster,
 		})
 	}
 	// Call every Finisher, because a filter such as istio.stats also counts
 	// requests that an earlier filter has ended.
-	for i := range e.httpConnManager.Filters {
-		if f := e.httpConnManager.Filters[i].Finisher; f != nil {
+	for i := range e.hcm.Filters {
+		if f := e.hcm.Filters[i].Finisher; f != nil {
 			f.Finish(&e.x)
 		}
 	}
 	if r.Tolerated != nil || r.Denied() {
-		e.fwd.env.FailureLog.Finish(r)
+		e.fwd.proxy.FailureLog.Finish(r)
 	}
-	for _, l := range e.httpConnManager.AccessLogs {
+	for _, l := range e.hcm.AccessLogs {
 		l.Log(r)
 	}
 	if r.Method != http.MethodConnect {
-		e.fwd.env.TrafficHistory.Observe(&e.chain.History, r)
-		if e.fwd.env.RouteMetrics.On() {
-			e.fwd.env.RouteMetrics.Observe(r)
+		e.fwd.proxy.TrafficHistory.Observe(&e.chain.History, r)
+		if e.fwd.proxy.RouteMetrics.On() {
+			e.fwd.proxy.RouteMetrics.Observe(r)
 		}
-		e.fwd.env.Tap.Observe(r)
+		e.fwd.proxy.Tap.Observe(r)
 	}
 	if e.span.Sampled() {
-		operation := e.spanNameFromGateway
+		operation := e.gatewaySpanName
 		if operation == "" && e.fwd.route != nil {
 			operation = e.fwd.route.Operation
 		}
@@ -187,7 +187,7 @@ func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64)
 // compression, except in its decompressed byte counts.
 func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
-		n := headerNamesAndValuesSize(&h.Fields)
+		n := fieldsSize(&h.Fields)
 		for _, pseudo := range [...][2]string{
 			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme},
 		} {
@@ -216,10 +216,10 @@ func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	return fields + uint64(line), fields
 }
 
-// headerNamesAndValuesSize returns the total length of the names and values in
-// f. It is equivalent to [telemetry.HeaderSize], but uses no callback and so
-// does not allocate on the request path.
-func headerNamesAndValuesSize(f *header.Fields) uint64 {
+// fieldsSize returns the total length of the names and values in f. It is
+// equivalent to [telemetry.HeaderSize], but uses no callback and so does not
+// allocate on the request path.
+func fieldsSize(f *header.Fields) uint64 {
 	n := 0
 	for i := range f.All() {
 		l := f.At(i)
@@ -231,7 +231,7 @@ func headerNamesAndValuesSize(f *header.Fields) uint64 {
 // hasFailed reports whether the request ended with an error that must be
 // diagnosed.
 func (e *exchange) hasFailed() bool {
-	return e.optionalState != nil && e.optionalState.status != 0 || e.phase != phaseComplete ||
+	return e.optional != nil && e.optional.status != 0 || e.phase != phaseComplete ||
 		e.fwd.rec.ResponseCode >= http.StatusInternalServerError || e.fwd.rec.GRPCStatus > 1
 }
 
@@ -300,7 +300,7 @@ func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 	}
 	return func(h telemetry.Headers) (string, bool) {
 		if j, ok := h.(*telemetryHeaderView); ok {
-			return j.Fields.LookupFirstValue(id)
+			return j.Fields.LookupFirst(id)
 		}
 		return telemetry.First(h, name)
 	}
@@ -337,7 +337,7 @@ var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTr
 // startSpan makes the sampling decision, encodes it in the request ID, and
 // starts the span.
 func (e *exchange) startSpan() {
-	t := e.httpConnManager.Tracer
+	t := e.hcm.Tracer
 	id := e.fwd.req.Fields.Value(header.XRequestID)
 	// This stays nil if the request has no tracing headers, which saves ten
 	// separate lookups.
@@ -372,11 +372,11 @@ func (c *traceCarrier) Get(name string) (string, bool) {
 }
 
 func (c *traceCarrier) Set(h tracing.Header, value string) {
-	c.Fields.Set(headerIDByTracingHeader[h], value)
+	c.Fields.Set(tracingHeaderIDs[h], value)
 }
-func (c *traceCarrier) Del(h tracing.Header) { c.Fields.Del(headerIDByTracingHeader[h]) }
+func (c *traceCarrier) Del(h tracing.Header) { c.Fields.Del(tracingHeaderIDs[h]) }
 
-var headerIDByTracingHeader = [...]header.ID{
+var tracingHeaderIDs = [...]header.ID{
 	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID,
 	tracing.B3ParentSpanID: header.XB3ParentSpanID,
 	tracing.B3Sampled:      header.XB3Sampled, tracing.Traceparent: header.Traceparent,

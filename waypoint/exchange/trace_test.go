@@ -118,7 +118,7 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			var callout message.Head
 			var e *exchange
 			w.httpManager.Filters = []compiled.Filter{
-				compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.FilterChainAction {
+				compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
 					x.InjectTrace(&callout)
 					return filter.Continue
 				})),

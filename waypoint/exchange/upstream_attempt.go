@@ -20,8 +20,8 @@ import (
 // endpoint. Retries reuse the same value. It contains the outgoing request and
 // the upstream's response, but not the client's stream. [exchange.waitForRetry]
 // decides whether to retry.
-type attempt struct {
-	attemptState
+type forwarder struct {
+	forwardState
 	retry     retryState
 	deadlines deadlines
 	body      requestBody
@@ -31,22 +31,22 @@ type attempt struct {
 	rec  telemetry.Record
 }
 
-// attemptState holds the plain fields used to send a request upstream, such as
+// forwardState holds the plain fields used to send a request upstream, such as
 // the route and cluster. None of them needs cleanup. They are grouped in one
 // struct so that a single assignment can zero them for the next request.
-type attemptState struct {
-	env     *HTTPProxy
+type forwardState struct {
+	proxy   *Proxy
 	route   *route.Route
 	cluster *cluster.Cluster
-	// connPoolKey restricts which upstream connections may carry the request.
-	connPoolKey  *cluster.ConnPoolKey
-	attemptIndex uint32                         // number of earlier attempts
-	lease        cluster.ReservedUpstreamStream // the upstream connection in use
+	// poolKey restricts which upstream connections may carry the request.
+	poolKey      *cluster.PoolKey
+	attemptIndex uint32        // number of earlier attempts
+	lease        cluster.Lease // the upstream connection in use
 }
 
 // release clears the upstream attempt a so that another request can reuse it.
 // Allocated buffers are kept.
-func (a *attempt) release() {
+func (a *forwarder) release() {
 	a.deadlines.release()
 	a.retry.release()
 	if !a.body.none {
@@ -56,28 +56,27 @@ func (a *attempt) release() {
 	a.req.Reset()
 	a.resp.Reset()
 	a.rec = telemetry.Record{}
-	a.attemptState = attemptState{}
+	a.forwardState = forwardState{}
 }
 
 // pickHost selects the endpoint for the next attempt, stores it in the
 // telemetry record and counts the request against the circuit breaker.
-func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamAttemptFailure) {
+func (a *forwarder) pickHost(pick *cluster.PickContext) (*cluster.Host, *failure) {
 	a.rec.Attempts = int(a.attemptIndex) + 1
-	pick.PreviouslyTriedHosts, pick.ExcludedPriorityMask = a.retry.triedHosts,
-		a.retry.previousPriorityLevels.nextExcludedPriorities()
+	pick.TriedHosts, pick.ExcludedPriorities = a.retry.triedHosts, a.retry.priorities.nextExcludedPriorities()
 	host, err := a.cluster.PickHost(pick)
 	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
 	case unknown && n.IsDNSCacheOverflow:
-		return nil, &upstreamAttemptFailure{requestEndReason: endReasonDNSCacheOverflow, err: n}
+		return nil, &failure{endReason: endReasonDNSCacheOverflow, err: n}
 	case unknown:
-		return nil, &upstreamAttemptFailure{
-			requestEndReason: endReasonDNSFailure, transportFailureReason: n.Error(), err: n,
+		return nil, &failure{
+			endReason: endReasonDNSFailure, transportReason: n.Error(), err: n,
 		}
 	case err != nil:
-		return nil, &upstreamAttemptFailure{requestEndReason: endReasonNoHealthyUpstream}
+		return nil, &failure{endReason: endReasonNoHealthyUpstream}
 	}
 	endpoint := host.Endpoint()
-	a.retry.previousPriorityLevels.recordAttempt(endpoint.Priority)
+	a.retry.priorities.recordAttempt(endpoint.Priority)
 	if a.retry.policy.SkipPreviousHosts {
 		a.retry.triedHosts = append(a.retry.triedHosts, host)
 	}
@@ -86,8 +85,8 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 		a.req.Authority = endpoint.Hostname
 	}
 	if !host.TryBeginRequest() {
-		return nil, &upstreamAttemptFailure{
-			requestEndReason: endReasonConnPoolOverflow, trippedCircuitBreakerName: diagnosis.MaxRequestsSetting,
+		return nil, &failure{
+			endReason: endReasonConnPoolOverflow, breaker: diagnosis.MaxRequestsSetting,
 		}
 	}
 	return host, nil
@@ -96,7 +95,7 @@ func (a *attempt) pickHost(pick *cluster.PickContext) (*cluster.Host, *upstreamA
 // recordEndpoint stores ep as the upstream host in the request's telemetry
 // record. On a retry, it first moves the previous host to the record's list of
 // earlier hosts, provided that the proxy had connected to that host.
-func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
+func (a *forwarder) recordEndpoint(ep *compiled.Endpoint) {
 	r := &a.rec
 	if l := r.Link; l != nil {
 		r.EarlierHosts += r.UpstreamHost + ","
@@ -104,23 +103,23 @@ func (a *attempt) recordEndpoint(ep *compiled.Endpoint) {
 		r.Link = nil
 	}
 	r.UpstreamHost, r.UpstreamAddress = ep.DisplayName, ep.Address
-	r.Destination = a.env.LookupPeer(ep, nil)
+	r.Destination = a.proxy.LookupPeer(ep, nil)
 }
 
 // connect reserves a stream to the given host on a pooled or new connection,
 // and returns nil on success. version is the downstream HTTP version, for
 // clusters that use the downstream protocol.
-func (a *attempt) connect(host *cluster.Host, version message.Version) *upstreamAttemptFailure {
+func (a *forwarder) connect(host *cluster.Host, version message.Version) *failure {
 	timing := &a.rec.Timing
 	timing.PoolWait = telemetry.At(a.deadlines.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
-	if a.lease, ok = host.TryAcquireStream(version, a.connPoolKey); !ok {
+	if a.lease, ok = host.TryAcquireStream(version, a.poolKey); !ok {
 		var err error
 		if a.lease, err = a.dial(host, version); err != nil {
-			if a.deadlines.whichTimeoutExpired() == endReasonRouteTimeout {
+			if a.deadlines.expiredTimeout() == endReasonRouteTimeout {
 				// The handshake may take longer than any request can wait.
-				host.Preconnect(version, a.connPoolKey)
+				host.Preconnect(version, a.poolKey)
 			}
 			return a.classifyDialError(host, err)
 		}
@@ -132,9 +131,9 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *upstream
 			}
 		}
 	}
-	host.ReportToOutlierDetection(cluster.OutcomeConnected)
+	host.ReportOutcome(cluster.OutcomeConnected)
 	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
-		a.rec.Destination = a.env.LookupPeer(host.Endpoint(), peerInfo)
+		a.rec.Destination = a.proxy.LookupPeer(host.Endpoint(), peerInfo)
 	}
 	a.rec.Link = a.lease.ConnTelemetry
 	a.rec.UpstreamProtocol = telemetry.Protocol(a.lease.Stream.Version().String())
@@ -143,47 +142,46 @@ func (a *attempt) connect(host *cluster.Host, version message.Version) *upstream
 
 // dial waits for a connection to host. A client reset or a timeout cancels the
 // wait.
-func (a *attempt) dial(host *cluster.Host, version message.Version) (cluster.ReservedUpstreamStream, error) {
-	defer a.deadlines.markCachedClockStale()
+func (a *forwarder) dial(host *cluster.Host, version message.Version) (cluster.Lease, error) {
+	defer a.deadlines.markClockStale()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if !a.deadlines.onAbort(cancel) {
-		return cluster.ReservedUpstreamStream{},
-			&cluster.ConnectError{FailedDialOrHandshakeStep: "dial", Err: context.Canceled}
+		return cluster.Lease{}, &cluster.ConnectError{Step: "dial", Err: context.Canceled}
 	}
 	defer a.deadlines.onAbort(nil)
-	return host.AcquireStream(ctx, version, a.connPoolKey)
+	return host.AcquireStream(ctx, version, a.poolKey)
 }
 
 // classifyDialError converts a connection error to a failure. It reports the
 // error to outlier detection if host is at fault.
-func (a *attempt) classifyDialError(host *cluster.Host, err error) *upstreamAttemptFailure {
-	f := &upstreamAttemptFailure{
-		requestEndReason: endReasonConnectFailure, transportFailureReason: cluster.TransportFailureReason(err),
+func (a *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
+	f := &failure{
+		endReason: endReasonConnectFailure, transportReason: cluster.TransportFailureReason(err),
 		host: host, err: err,
 	}
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
-		f.requestEndReason = endReasonConnectTimeout
+		f.endReason = endReasonConnectTimeout
 	}
-	switch expired := a.deadlines.whichTimeoutExpired(); {
+	switch expired := a.deadlines.expiredTimeout(); {
 	case expired != nil:
-		return &upstreamAttemptFailure{requestEndReason: expired}
-	case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
-		return &upstreamAttemptFailure{
-			requestEndReason: endReasonConnPoolOverflow, trippedCircuitBreakerName: diagnosis.MaxPendingSetting,
+		return &failure{endReason: expired}
+	case errors.Is(err, cluster.ErrOverflow):
+		return &failure{
+			endReason: endReasonConnPoolOverflow, breaker: diagnosis.MaxPendingSetting,
 		}
-	case a.deadlines.hasClientAborted():
+	case a.deadlines.clientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
 	default:
-		host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+		host.ReportOutcome(cluster.OutcomeConnectFailed)
 	}
 	return f
 }
 
 // sendRequest writes the request headers and the part of the body that has
 // arrived to the upstream. A separate goroutine forwards the rest of the body.
-func (a *attempt) sendRequest() *upstreamAttemptFailure {
+func (a *forwarder) sendRequest() *failure {
 	up, none := a.lease.Stream, a.body.none
 	wire, head := sentHeaderSize(&a.req, up.Version())
 	a.rec.Timing.UpstreamFirstTx = a.rec.Timing.PoolReady
@@ -205,7 +203,7 @@ func (a *attempt) sendRequest() *upstreamAttemptFailure {
 	if err == nil {
 		return nil
 	}
-	a.env.Logger.Debug("failed to send the complete request upstream", "endpoint", a.rec.UpstreamHost, "error", err)
+	a.proxy.Logger.Debug("failed to send the complete request upstream", "endpoint", a.rec.UpstreamHost, "error", err)
 	return a.classifySendError(err)
 }
 
@@ -218,30 +216,30 @@ func (a *attempt) sendRequest() *upstreamAttemptFailure {
 // It returns nil for a transport error. The endpoint may have responded and
 // closed its side before reading the whole request, so the caller must still
 // try to read a response.
-func (a *attempt) classifySendError(err error) *upstreamAttemptFailure {
+func (a *forwarder) classifySendError(err error) *failure {
 	switch r, reset := errors.AsType[*message.ResetError](err); {
-	case a.deadlines.whichTimeoutExpired() != nil || a.deadlines.hasClientAborted():
+	case a.deadlines.expiredTimeout() != nil || a.deadlines.clientAborted():
 		return nil
 	case reset && r.IsRefusedStream():
 		// A GOAWAY arrived after the connection was picked and before the
 		// headers were sent.
-		return &upstreamAttemptFailure{requestEndReason: endReasonRefusedStream, requestNotSent: r.ConnLost}
+		return &failure{endReason: endReasonRefusedStream, requestNotSent: r.ConnLost}
 	case reset:
 		return nil
 	}
 	a.lease.Stream.Reset(message.Cancel)
-	return &upstreamAttemptFailure{
-		requestEndReason: endReasonUnsendableRequest, transportFailureReason: err.Error(), err: err,
+	return &failure{
+		endReason: endReasonUnsendableRequest, transportReason: err.Error(), err: err,
 	}
 }
 
 // receiveHeaders waits for the next response headers and stores them in a.resp.
 // Informational responses (100, 103) arrive first. end is true if the response
 // has no body.
-func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
+func (a *forwarder) receiveHeaders() (end bool, _ *failure) {
 	up, h := a.lease.Stream, a.lease.Host
 	end, err := up.ReadHead(&a.resp)
-	a.deadlines.markCachedClockStale()
+	a.deadlines.markClockStale()
 	if err == nil {
 		return end, nil
 	}
@@ -255,19 +253,19 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 	case f.hasFlag(reasonIsStreamTimeout) && a.deadlines.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
-	case f.requestEndReason == endReasonUpstreamMaxDuration:
+	case f.endReason == endReasonUpstreamMaxDuration:
 		// As in Envoy, a stream that reaches this limit does not count against
 		// its endpoint.
 	case f.hasFlag(reasonIsTimeout):
-		h.ReportToOutlierDetection(cluster.OutcomeTimedOut)
+		h.ReportOutcome(cluster.OutcomeTimedOut)
 		h.Stats.RequestsTimeout.Add(1)
-		if f.requestEndReason == endReasonRouteTimeout {
+		if f.endReason == endReasonRouteTimeout {
 			h.Cluster().Stats.Timeouts.Add(1)
 		}
-	case f.hasFlag(reasonIsCausedByEndpoint):
+	case f.hasFlag(reasonIsEndpointFault):
 		// This excludes client disconnects, which are not the endpoint's fault.
-		h.RecordResponseForLivenessCheck()
-		h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+		h.MarkResponsive()
+		h.ReportOutcome(cluster.OutcomeConnectFailed)
 		h.Stats.RequestsError.Add(1)
 	}
 	return false, f
@@ -275,7 +273,7 @@ func (a *attempt) receiveHeaders() (end bool, _ *upstreamAttemptFailure) {
 
 // recordResponse stops the per-try timer and reports the response status to
 // outlier detection and the endpoint's statistics.
-func (a *attempt) recordResponse() {
+func (a *forwarder) recordResponse() {
 	if a.deadlines.perTryTimeout > 0 {
 		a.deadlines.stopPerTryTimeout()
 	}
@@ -300,30 +298,30 @@ func (a *attempt) recordResponse() {
 }
 
 // classifyStreamError converts an error from the upstream stream to a failure.
-func (a *attempt) classifyStreamError(err error) *upstreamAttemptFailure {
-	if expired := a.deadlines.whichTimeoutExpired(); expired != nil {
-		return &upstreamAttemptFailure{requestEndReason: expired}
+func (a *forwarder) classifyStreamError(err error) *failure {
+	if expired := a.deadlines.expiredTimeout(); expired != nil {
+		return &failure{endReason: expired}
 	}
-	if a.deadlines.hasClientAborted() || a.body.errorReply.Load() != nil {
-		return &upstreamAttemptFailure{requestEndReason: endReasonDownstreamAborted}
+	if a.deadlines.clientAborted() || a.body.errorReply.Load() != nil {
+		return &failure{endReason: endReasonDownstreamAborted}
 	}
 	switch r, reset := errors.AsType[*message.ResetError](err); {
 	case message.AsMalformed(err) != nil:
-		return &upstreamAttemptFailure{requestEndReason: endReasonProtocolError, err: message.AsMalformed(err)}
+		return &failure{endReason: endReasonProtocolError, err: message.AsMalformed(err)}
 	case reset && r.IsRefusedStream():
-		return &upstreamAttemptFailure{requestEndReason: endReasonRefusedStream}
+		return &failure{endReason: endReasonRefusedStream}
 	case reset && r.ResetByPeer && a.lease.Stream.Version() != message.HTTP2:
 		// HTTP/1.1 has no stream resets, so this is a reset of the enclosing
 		// tunnel, which ends the connection. The endpoint did this
 		// deliberately, so it is not a stale keep-alive connection.
-		return &upstreamAttemptFailure{requestEndReason: endReasonConnTerminated}
+		return &failure{endReason: endReasonConnTerminated}
 	case reset && r.ResetByPeer:
-		return &upstreamAttemptFailure{requestEndReason: endReasonRemoteReset}
+		return &failure{endReason: endReasonRemoteReset}
 	case reset && !r.ConnLost:
-		return &upstreamAttemptFailure{requestEndReason: endReasonLocalReset}
+		return &failure{endReason: endReasonLocalReset}
 	}
-	return &upstreamAttemptFailure{
-		requestEndReason:    endReasonConnTerminated,
-		reusedConnWasClosed: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
+	return &failure{
+		endReason: endReasonConnTerminated,
+		staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
 	}
 }

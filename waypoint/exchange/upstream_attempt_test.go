@@ -18,9 +18,9 @@ import (
 // retried request lists each earlier attempt that had an upstream connection
 // exactly once.
 func TestTelemetryListsEarlierAttempts(t *testing.T) {
-	a := &attempt{
-		attemptState: attemptState{
-			env: &HTTPProxy{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
+	a := &forwarder{
+		forwardState: forwardState{
+			proxy: &Proxy{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
 		},
 	}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
@@ -34,7 +34,7 @@ func TestTelemetryListsEarlierAttempts(t *testing.T) {
 }
 
 func TestDialSkippedAfterClientAbort(t *testing.T) {
-	a := &attempt{}
+	a := &forwarder{}
 	a.deadlines.onDownstreamReset(&message.ResetError{})
 	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
 		t.Errorf("dial() = %v, want context.Canceled", err)
@@ -47,7 +47,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &writeRecordingUpstream{}
-		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
+		a := &forwarder{forwardState: forwardState{route: &route.Route{}}}
 		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
 		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.deadlines.requestDuration() == 0 {
 			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
@@ -59,9 +59,9 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 // TestUnsendableRequestIsReset verifies that the upstream stream is reset if
 // its codec rejects the request.
 func TestUnsendableRequestIsReset(t *testing.T) {
-	a, up := &attempt{}, &writeRecordingUpstream{}
+	a, up := &forwarder{}, &writeRecordingUpstream{}
 	a.lease.Stream = up
-	if f := a.classifySendError(errors.New("no such head")); f == nil || f.requestEndReason != endReasonUnsendableRequest ||
+	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
 		up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and endReasonUnsendableRequest", up.String(), f)
 	}
@@ -76,7 +76,7 @@ func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, i
 // TestNoResponseFailureIdentifiesEndpoint verifies that a stream without a
 // response is reset, and that the failure identifies the endpoint.
 func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
-	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
+	a, up, host := &forwarder{}, &noResponseStream{}, &cluster.Host{}
 	a.lease.Stream, a.lease.Host = up, host
 	a.deadlines.onDownstreamReset(&message.ResetError{})
 	if _, f := a.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
@@ -91,8 +91,8 @@ func TestClassifyStreamError(t *testing.T) {
 	for _, c := range []struct {
 		err                  error
 		fresh, clientAborted bool
-		expired              *requestEndReason
-		want                 *requestEndReason
+		expired              *endReason
+		want                 *endReason
 		stale                bool
 	}{
 		{err: &message.ResetError{Code: message.RefusedStream, ResetByPeer: true}, want: endReasonRefusedStream},
@@ -105,12 +105,12 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, want: endReasonDownstreamAborted},
 		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
-		a := &attempt{}
+		a := &forwarder{}
 		if a.lease.Stream, a.lease.IsNewConn, a.deadlines.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
 			c.expired; c.clientAborted {
 			a.deadlines.onDownstreamReset(&message.ResetError{})
 		}
-		if f := a.classifyStreamError(c.err); f.requestEndReason != c.want || f.reusedConnWasClosed != c.stale {
+		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {
 			t.Errorf("classifyStreamError(%+v) = %+v, want reason %v and stale = %v", c, f, c.want, c.stale)
 		}
 	}

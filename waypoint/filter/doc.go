@@ -10,7 +10,7 @@
 // service, without delaying other requests.
 //
 //	Request   request headers, before routing      [HTTPFilter] (required)
-//	Response  response headers                     [ResponseHeaderFilter] (optional)
+//	Response  response headers                     [Responder] (optional)
 //	Finish    request done, Record complete        [RequestEndObserver] (optional)
 //
 // In Request and Response, a filter may change the headers and access the body
@@ -48,9 +48,9 @@
 // listener share the instance if their connection managers differ only in their
 // routes. Requests use the instance concurrently, so it must be immutable or do
 // its own locking. Per-request state belongs in a [BodyFilter] or in
-// [Exchange.SetFilterPrivateData]. Several filters of a chain may have the same
-// name, as the three RBAC filters do. As in Envoy, the name is used only to
-// look up per-route configuration.
+// [Exchange.SetPrivateData]. Several filters of a chain may have the same name,
+// as the three RBAC filters do. As in Envoy, the name is used only to look up
+// per-route configuration.
 //
 // Each filter is implemented in a separate package under waypoint/filters. Its
 // package comment describes the filter's purpose, its type URL and supported
@@ -71,19 +71,19 @@ type HTTPFilter interface {
 	// configuration.
 	Name() string
 	// Request processes the request headers.
-	Request(x *Exchange) FilterChainAction
+	Request(x *Exchange) Action
 }
 
-// A ResponseHeaderFilter is an HTTP filter that also processes response
-// headers, both of upstream responses and of local replies.
-type ResponseHeaderFilter interface {
+// A Responder is an HTTP filter that also processes response headers, both of
+// upstream responses and of local replies.
+type Responder interface {
 	Response(x *Exchange)
 }
 
-// A LocalReplyObserver is a [ResponseHeaderFilter] that must see every local
-// reply, even if the request ended before it reached this filter. An example is
-// a script that adds response headers, which must also be added when an earlier
-// filter denies the request. In Envoy, every filter behaves this way.
+// A LocalReplyObserver is a [Responder] that must see every local reply, even
+// if the request ended before it reached this filter. An example is a script
+// that adds response headers, which must also be added when an earlier filter
+// denies the request. In Envoy, every filter behaves this way.
 type LocalReplyObserver interface {
 	OnLocalReply(x *Exchange)
 }
@@ -94,13 +94,13 @@ type RequestEndObserver interface {
 	Finish(x *Exchange)
 }
 
-// A FilterChainAction is the result of an HTTP filter's Request method. It
-// determines whether the request continues.
-type FilterChainAction uint8
+// A Action is the result of an HTTP filter's Request method. It determines
+// whether the request continues.
+type Action uint8
 
 const (
 	// Continue passes the request to the next filter.
-	Continue FilterChainAction = iota
+	Continue Action = iota
 	// Stop ends the request with the local reply that was passed to
 	// [Exchange.SendLocalReply].
 	Stop

@@ -37,14 +37,14 @@ type Conn struct {
 	// time the connection opened, or 0 if it is not set. See
 	// [Exchange.BodyLimit].
 	BufferLimit int
-	// RequestedServerName is the SNI in lower case. Inside a tunnel, it is read
-	// from the tunneled TLS ClientHello on ports that have a tls_inspector. See
-	// [FilterThatReadsSNI] for when it is available.
-	RequestedServerName string
-	// UnreadableClientHello is true if the client appears to use TLS but its
-	// server name cannot be determined. The upstream server may still be able
-	// to parse the ClientHello.
-	UnreadableClientHello bool
+	// ServerName is the SNI in lower case. Inside a tunnel, it is read from the
+	// tunneled TLS ClientHello on ports that have a tls_inspector. See
+	// [SNIReader] for when it is available.
+	ServerName string
+	// UnreadableHello is true if the client appears to use TLS but its server
+	// name cannot be determined. The upstream server may still be able to parse
+	// the ClientHello.
+	UnreadableHello bool
 
 	// TLS reports whether this connection itself uses TLS. The next four fields
 	// describe that TLS session. Inside a tunnel they are empty, and the
@@ -55,45 +55,42 @@ type Conn struct {
 	LocalURISAN string
 	PeerSubject string
 	PeerDNSSANs []string
-	// TLSHandshakeInfo holds the details of the TLS handshake for logs. It is
-	// nil inside a tunnel.
-	TLSHandshakeInfo *telemetry.TLS
+	// Handshake holds the details of the TLS handshake for logs. It is nil
+	// inside a tunnel.
+	Handshake *telemetry.TLS
 
-	// TunnelStartUnixNanos is when the CONNECT request for this tunnel arrived,
-	// in Unix nanoseconds. It is reset to 0 when the first request or the TCP
+	// StartUnixNanos is when the CONNECT request for this tunnel arrived, in
+	// Unix nanoseconds. It is reset to 0 when the first request or the TCP
 	// session has recorded it. Use [Conn.RecordTunnelStart] to read it.
-	TunnelStartUnixNanos int64
+	StartUnixNanos int64
 
-	// LastAuthzDecision is the most recent policy decision for the connection.
-	// Filters write it when the connection opens and after a configuration
-	// change. FieldsNeededByAccessLogs selects the optional details that they
-	// must include.
-	LastAuthzDecision  telemetry.Authz
+	// Authz is the most recent policy decision for the connection. Filters
+	// write it when the connection opens and after a configuration change.
+	// LoggedFields selects the optional details that they must include.
+	Authz              telemetry.Authz
 	LogFieldsToCollect telemetry.Details
 
 	// FilterState is the connection's filter state: named strings that filters
 	// store for later filters and for the tunneled connection.
-	FilterState FilterStateMap
+	FilterState State
 
 	// Metadata is the dynamic metadata that network filters store for later
 	// filters. It is cleared each time the network filters run.
 	Metadata DynamicMetadata
-	// PendingExtAuthzChecks are the checks that network filters have deferred.
-	// PassedExtAuthzCheckKeys holds the keys of the checks that have allowed
-	// the connection. See [PendingExtAuthzCheck].
-	PendingExtAuthzChecks   []PendingExtAuthzCheck
-	PassedExtAuthzCheckKeys []string
+	// PendingChecks are the checks that network filters have deferred.
+	// PassedChecks holds the keys of the checks that have allowed the
+	// connection. See [PendingCheck].
+	PendingChecks []PendingCheck
+	PassedChecks  []string
 
 	// ClientWorkload is the client's workload, or nil while it is unknown. It
 	// is looked up by address, once per connection.
 	ClientWorkload *telemetry.Peer
 
-	// HasPassedAllNetworkFilters is true once the connection has passed all
-	// network filters.
-	HasPassedAllNetworkFilters bool
-	// alreadyCountedByFilters lists the filters that have called
-	// TryMarkCountedByFilter.
-	alreadyCountedByFilters []NetworkFilter
+	// Admitted is true once the connection has passed all network filters.
+	Admitted bool
+	// countedBy lists the filters that have called MarkCounted.
+	countedBy []NetworkFilter
 }
 
 // Clone returns a copy that network filters can modify without affecting c. The
@@ -101,30 +98,29 @@ type Conn struct {
 func (c *Conn) Clone() *Conn {
 	clone := *c
 	clone.FilterState, clone.Metadata = c.FilterState.Clone(), DynamicMetadata{}
-	clone.PassedExtAuthzCheckKeys, clone.alreadyCountedByFilters = slices.Clip(c.PassedExtAuthzCheckKeys),
-		slices.Clip(c.alreadyCountedByFilters)
+	clone.PassedChecks, clone.countedBy = slices.Clip(c.PassedChecks), slices.Clip(c.countedBy)
 	return &clone
 }
 
-// TryMarkCountedByFilter records that the network filter f has counted the
-// connection c, for example against a connection limit. It returns true if f
-// should count c now, which happens at most once per filter. This prevents
-// double counting when filters run again for an open connection. Once c has
-// passed all network filters, the result is always false.
-func (c *Conn) TryMarkCountedByFilter(f NetworkFilter) bool {
-	if c.HasPassedAllNetworkFilters || slices.Contains(c.alreadyCountedByFilters, f) {
+// MarkCounted records that the network filter f has counted the connection c,
+// for example against a connection limit. It returns true if f should count c
+// now, which happens at most once per filter. This prevents double counting
+// when filters run again for an open connection. Once c has passed all network
+// filters, the result is always false.
+func (c *Conn) MarkCounted(f NetworkFilter) bool {
+	if c.Admitted || slices.Contains(c.countedBy, f) {
 		return false
 	}
-	c.alreadyCountedByFilters = append(c.alreadyCountedByFilters, f)
+	c.countedBy = append(c.countedBy, f)
 	return true
 }
 
-// A PendingExtAuthzCheck is a call to an external service that must allow the
+// A PendingCheck is a call to an external service that must allow the
 // connection. [NetworkFilter.Connect] must not block, so a network filter
-// appends the call to Conn.PendingExtAuthzChecks instead of making it.
-type PendingExtAuthzCheck struct {
+// appends the call to Conn.PendingChecks instead of making it.
+type PendingCheck struct {
 	// DeduplicationKey identifies the service and the policy. A check whose key
-	// is in Conn.PassedExtAuthzCheckKeys is not repeated.
+	// is in Conn.PassedChecks is not repeated.
 	DeduplicationKey string
 	// CallService calls the service and returns its denial, or nil if the
 	// connection is allowed. ctx is canceled when the client disconnects. Run
@@ -132,13 +128,13 @@ type PendingExtAuthzCheck struct {
 	CallService func(ctx context.Context) *Denial
 }
 
-// RunDeferredExtAuthzChecks makes the calls to external services that network
-// filters have deferred, in order. It returns the first denial, or nil if all
-// services allow the connection. It cancels the calls if the peer of c resets
-// the connection.
-func RunDeferredExtAuthzChecks(c interface {
+// RunPendingChecks makes the calls to external services that network filters
+// have deferred, in order. It returns the first denial, or nil if all services
+// allow the connection. It cancels the calls if the peer of c resets the
+// connection.
+func RunPendingChecks(c interface {
 	OnReset(f func(*message.ResetError))
-}, checks []PendingExtAuthzCheck) *Denial {
+}, checks []PendingCheck) *Denial {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c.OnReset(func(*message.ResetError) { cancel() })
@@ -151,12 +147,12 @@ func RunDeferredExtAuthzChecks(c interface {
 	return nil
 }
 
-// FillTelemetryRecord copies the connection's attributes to the telemetry
-// record r. It does not set r.FilterChain.
-func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
+// FillRecord copies the connection's attributes to the telemetry record r. It
+// does not set r.FilterChain.
+func (c *Conn) FillRecord(r *telemetry.Record) {
 	r.DownstreamRemote, r.DownstreamLocal = c.RemoteAddr, c.LocalAddr
-	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.RequestedServerName, c.ListenerName
-	r.Source, r.TLS, r.FilterState = c.ClientWorkload, c.TLSHandshakeInfo, &c.FilterState
+	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.ServerName, c.ListenerName
+	r.Source, r.TLS, r.FilterState = c.ClientWorkload, c.Handshake, &c.FilterState
 	if c.TLS {
 		r.PeerPrincipal, r.LocalPrincipal = c.PeerURISAN, c.LocalURISAN
 		return
@@ -170,11 +166,11 @@ func (c *Conn) FillTelemetryRecord(r *telemetry.Record) {
 // first request or TCP session in a tunnel gets this value, and later calls do
 // nothing.
 func (c *Conn) RecordTunnelStart(r *telemetry.Record) {
-	if atomic.LoadInt64(&c.TunnelStartUnixNanos) == 0 {
+	if atomic.LoadInt64(&c.StartUnixNanos) == 0 {
 		return
 	}
 	// HTTP/2 streams run concurrently.
-	if at := atomic.SwapInt64(&c.TunnelStartUnixNanos, 0); at != 0 {
+	if at := atomic.SwapInt64(&c.StartUnixNanos, 0); at != 0 {
 		r.Timing.TunnelStart = telemetry.Before(time.Duration(max(r.Start.UnixNano()-at, 0)))
 	}
 }
@@ -189,9 +185,8 @@ const (
 	OriginalDstRemoteKey = "envoy.filters.listener.original_dst.remote_ip"
 )
 
-// FilterStateMap is a small ordered map of filter state. The zero value is
-// empty.
-type FilterStateMap struct {
+// State is a small ordered map of filter state. The zero value is empty.
+type State struct {
 	entries []filterStateEntry
 }
 
@@ -207,13 +202,13 @@ type UpstreamSharingMode uint8
 // The sharing modes determine which upstream connections inherit a filter state
 // value.
 const (
-	NotSharedWithUpstream          UpstreamSharingMode = iota
-	SharedWithUpstreamOnce                             // only the next connection
-	SharedWithUpstreamTransitively                     // all upstream connections
+	NotShared          UpstreamSharingMode = iota
+	SharedOnce                             // only the next connection
+	SharedTransitively                     // all upstream connections
 )
 
 // Get returns the value of key and reports whether it is present.
-func (s *FilterStateMap) Get(key string) (string, bool) {
+func (s *State) Get(key string) (string, bool) {
 	for i := range s.entries {
 		if s.entries[i].key == key {
 			return s.entries[i].value, true
@@ -228,7 +223,7 @@ func (s *FilterStateMap) Get(key string) (string, bool) {
 // If an identical entry exists, Set performs no write. A network filter can
 // therefore run again on an open connection without causing a data race with
 // readers.
-func (s *FilterStateMap) Set(key, value string, share UpstreamSharingMode) {
+func (s *State) Set(key, value string, share UpstreamSharingMode) {
 	for i := range s.entries {
 		if e := &s.entries[i]; e.key == key {
 			if e.value != value || e.upstreamSharingMode != share {
@@ -241,22 +236,22 @@ func (s *FilterStateMap) Set(key, value string, share UpstreamSharingMode) {
 }
 
 // Delete removes key from s.
-func (s *FilterStateMap) Delete(key string) {
+func (s *State) Delete(key string) {
 	if s.hasKey(key) { // otherwise avoid writing, as in Set
 		s.entries = slices.DeleteFunc(s.entries, func(e filterStateEntry) bool { return e.key == key })
 	}
 }
 
-// CopyEntriesForUpstreamConn fills dst with the filter state entries that an
-// upstream connection inherits. These are the entries of s and overlay that are
-// marked as shared with the upstream.
+// ForUpstream fills dst with the filter state entries that an upstream
+// connection inherits. These are the entries of s and overlay that are marked
+// as shared with the upstream.
 //
 // Typically s is the connection's state and overlay is the request's. If both
 // have the same key, the entry in s is ignored, even if the entry in overlay is
 // not shared. overlay may be nil. dst must not be s or overlay.
-func (s *FilterStateMap) CopyEntriesForUpstreamConn(overlay, dst *FilterStateMap) {
+func (s *State) ForUpstream(overlay, dst *State) {
 	if overlay == nil {
-		overlay = &FilterStateMap{}
+		overlay = &State{}
 	}
 	dst.entries = dst.entries[:0]
 	if n := len(s.entries) + len(overlay.entries); cap(dst.entries) < n {
@@ -264,52 +259,52 @@ func (s *FilterStateMap) CopyEntriesForUpstreamConn(overlay, dst *FilterStateMap
 	}
 	for i := range s.entries {
 		if e := &s.entries[i]; !overlay.hasKey(e.key) {
-			dst.appendIfSharedWithUpstream(e)
+			dst.appendShared(e)
 		}
 	}
 	for i := range overlay.entries {
-		dst.appendIfSharedWithUpstream(&overlay.entries[i])
+		dst.appendShared(&overlay.entries[i])
 	}
 }
 
-func (s *FilterStateMap) hasKey(key string) bool {
+func (s *State) hasKey(key string) bool {
 	_, ok := s.Get(key)
 	return ok
 }
 
-func (s *FilterStateMap) appendIfSharedWithUpstream(e *filterStateEntry) {
+func (s *State) appendShared(e *filterStateEntry) {
 	switch e.upstreamSharingMode {
-	case SharedWithUpstreamOnce:
-		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotSharedWithUpstream})
-	case SharedWithUpstreamTransitively:
+	case SharedOnce:
+		s.entries = append(s.entries, filterStateEntry{e.key, e.value, NotShared})
+	case SharedTransitively:
 		s.entries = append(s.entries, *e)
 	}
 }
 
 // Clone returns a copy that shares no memory with s.
-func (s *FilterStateMap) Clone() FilterStateMap {
-	return FilterStateMap{entries: append([]filterStateEntry(nil), s.entries...)}
+func (s *State) Clone() State {
+	return State{entries: append([]filterStateEntry(nil), s.entries...)}
 }
 
 // CopyFrom replaces the contents of s with those of src.
-func (s *FilterStateMap) CopyFrom(src *FilterStateMap) {
+func (s *State) CopyFrom(src *State) {
 	s.entries = append(s.entries[:0], src.entries...)
 }
 
 // Equal reports whether s and other have the same entries in the same order.
-func (s *FilterStateMap) Equal(other *FilterStateMap) bool {
+func (s *State) Equal(other *State) bool {
 	return slices.Equal(s.entries, other.entries)
 }
 
 // Reset clears s and keeps its memory for reuse.
-func (s *FilterStateMap) Reset() {
+func (s *State) Reset() {
 	clear(s.entries)
 	s.entries = s.entries[:0]
 }
 
 // Plain implements [telemetry.FilterState].
-func (s *FilterStateMap) Plain(key string) (string, bool) { return s.Get(key) }
+func (s *State) Plain(key string) (string, bool) { return s.Get(key) }
 
 // Field implements [telemetry.FilterState]. It always returns false, because
 // the values are strings and have no fields.
-func (s *FilterStateMap) Field(string, string) (string, bool) { return "", false }
+func (s *State) Field(string, string) (string, bool) { return "", false }

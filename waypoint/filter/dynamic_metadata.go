@@ -29,16 +29,16 @@ type cachedMetadataStruct struct {
 	contents  *structpb.Struct
 }
 
-// maxMetadataCapacityToReuse is the largest capacity that Reset keeps for
-// reuse. It exceeds the number of values that a typical filter chain writes.
-const maxMetadataCapacityToReuse = 16
+// maxReusedMetadata is the largest capacity that Reset keeps for reuse. It
+// exceeds the number of values that a typical filter chain writes.
+const maxReusedMetadata = 16
 
 // Reset clears m and keeps its memory for the next request.
 func (m *DynamicMetadata) Reset() {
 	if len(m.entries) == 0 {
 		return
 	}
-	if cap(m.entries) > maxMetadataCapacityToReuse {
+	if cap(m.entries) > maxReusedMetadata {
 		m.entries = nil
 	}
 	clear(m.entries)

@@ -6,10 +6,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// CastAndValidateConfig converts a filter's configuration to the message type
-// M. It returns an error if config has another type or fails its Validate
-// method.
-func CastAndValidateConfig[M proto.Message](config proto.Message) (M, error) {
+// ValidateConfig converts a filter's configuration to the message type M. It
+// returns an error if config has another type or fails its Validate method.
+func ValidateConfig[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
 		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config,
@@ -23,13 +22,13 @@ func CastAndValidateConfig[M proto.Message](config proto.Message) (M, error) {
 
 // NewCompiler returns a [ConfigCompiler] that converts a filter's configuration
 // to M, validates it and passes it to compile.
-func NewCompiler[M proto.Message, F any](compile func(name ConfiguredFilterName, c M) (F, error)) ConfigCompiler[F] {
+func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error)) ConfigCompiler[F] {
 	return ConfigCompiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
-		c, err := CastAndValidateConfig[M](config)
+		c, err := ValidateConfig[M](config)
 		if err != nil {
 			return f, err
 		}
-		return compile(ConfiguredFilterName(name), c)
+		return compile(Named(name), c)
 	}}
 }
 
@@ -39,17 +38,17 @@ func NewCompiler[M proto.Message, F any](compile func(name ConfiguredFilterName,
 // function also receives the prefix of the counter names, for example
 // "http.inbound.".
 func NewCompilerWithStatPrefix[M proto.Message](
-	compile func(stats string, name ConfiguredFilterName, c M) (HTTPFilter, error),
+	compile func(stats string, name Named, c M) (HTTPFilter, error),
 ) ConfigCompiler[HTTPFilter] {
 	in := func(prefix, name string, config proto.Message) (HTTPFilter, error) {
-		c, err := CastAndValidateConfig[M](config)
+		c, err := ValidateConfig[M](config)
 		if err != nil {
 			return nil, err
 		}
 		if prefix != "" {
 			prefix += "."
 		}
-		return compile("http."+prefix, ConfiguredFilterName(name), c)
+		return compile("http."+prefix, Named(name), c)
 	}
 	return ConfigCompiler[HTTPFilter]{
 		New:               func(name string, config proto.Message) (HTTPFilter, error) { return in("", name, config) },
@@ -65,7 +64,7 @@ func WithPerRouteConfig[M proto.Message, R any](
 	k ConfigCompiler[HTTPFilter], compile func(c M) (R, error),
 ) ConfigCompiler[HTTPFilter] {
 	k.NewPerRouteConfig = func(config proto.Message) (any, error) {
-		c, err := CastAndValidateConfig[M](config)
+		c, err := ValidateConfig[M](config)
 		if err != nil {
 			return nil, err
 		}
@@ -74,10 +73,10 @@ func WithPerRouteConfig[M proto.Message, R any](
 	return k
 }
 
-// PerRouteConfigOrDefault returns the named filter's per-route configuration
-// for the request x. If the request's route has no configuration of type T for
-// that filter, it returns the given fallback value.
-func PerRouteConfigOrDefault[T any](x *Exchange, name string, fallback T) T {
+// PerRouteOr returns the named filter's per-route configuration for the request
+// x. If the request's route has no configuration of type T for that filter, it
+// returns the given fallback value.
+func PerRouteOr[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRouteFilterConfig(name).(T); ok {
 		return perRoute
 	}

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A FilterWithAuthzPolicies is a filter that enforces AuthorizationPolicies.
-// Policies returns their names as namespace/name, for display to operators.
-type FilterWithAuthzPolicies interface {
+// A PolicyHolder is a filter that enforces AuthorizationPolicies. Policies
+// returns their names as namespace/name, for display to operators.
+type PolicyHolder interface {
 	AuthzPolicyNames() []string
 }
 
@@ -32,19 +32,19 @@ type NetworkFilter interface {
 	//
 	// Connect is called a second time only if the client's TLS server name
 	// arrives late, or if an HTTP tunnel gets a new request after a push has
-	// added a network guard. c.HasPassedAllNetworkFilters is then true. Calls
-	// for one connection never overlap.
+	// added a network guard. c.Admitted is then true. Calls for one connection
+	// never overlap.
 	Connect(c *Conn) *Denial
 }
 
-// A FilterThatReadsSNI is a network filter that may need
-// Conn.RequestedServerName, the SNI of the client's TLS ClientHello.
+// A SNIReader is a network filter that may need Conn.ServerName, the SNI of the
+// client's TLS ClientHello.
 //
 // If ReadsServerName returns true, the ClientHello is read before the filters
 // run, and a connection with an unparsable ClientHello is rejected. Otherwise
 // the session starts without waiting for the client, and the name is recorded
 // for logs when the ClientHello passes through.
-type FilterThatReadsSNI interface {
+type SNIReader interface {
 	ReadsServerName() bool
 }
 
@@ -86,8 +86,8 @@ const (
 type Denial struct {
 	// TerminationDetails is the value of %CONNECTION_TERMINATION_DETAILS%.
 	TerminationDetails string
-	// ResponseCodeDetails is the value of %RESPONSE_CODE_DETAILS%. For
-	// connections, Envoy sets it only for external authorization.
+	// Details is the value of %RESPONSE_CODE_DETAILS%. For connections, Envoy
+	// sets it only for external authorization.
 	ResponseCodeDetails string
 	ResponseFlag        telemetry.Flag
 	// Cause and Reason describe the failure for the failure log, as in [Reply].
@@ -95,8 +95,8 @@ type Denial struct {
 	Cause  failures.Cause
 	Reason string
 	// AuthzDecision identifies the policy that denied the connection, and its
-	// reason. A [PendingExtAuthzCheck] returns it here, while
-	// [NetworkFilter.Connect] stores it in Conn.LastAuthzDecision.
+	// reason. A [PendingCheck] returns it here, while [NetworkFilter.Connect]
+	// stores it in Conn.Authz.
 	AuthzDecision telemetry.Authz
 	// CloseDelay is how long the connection stays open, unread, before it is
 	// closed. It slows down clients that reconnect immediately. It applies only
@@ -130,9 +130,9 @@ type AccessLogger interface {
 	Log(r *telemetry.Record)
 }
 
-// FieldsNeededByAccessLogs returns the set of optional request details that the
-// proxy must collect because at least one of the given access logs prints them.
-func FieldsNeededByAccessLogs(logs []AccessLogger) telemetry.Details {
+// LoggedFields returns the set of optional request details that the proxy must
+// collect because at least one of the given access logs prints them.
+func LoggedFields(logs []AccessLogger) telemetry.Details {
 	var all telemetry.Details
 	for _, l := range logs {
 		if w, ok := l.(interface{ Wanted() telemetry.Details }); ok {
@@ -153,12 +153,11 @@ type ConfigCompiler[F any] struct {
 	// NewPerRouteConfig compiles the filter's per-route configuration. It is
 	// nil if the filter has none.
 	NewPerRouteConfig func(config proto.Message) (any, error)
-	// NewPerRouteConfigAtLocation, if non-nil, is called instead of
-	// NewPerRouteConfig. It is for filters whose per-route state outlives a
-	// configuration update. place identifies the filter and the position in the
-	// chain's routes, for example "envoy.filters.http.local_ratelimit at
-	// virtual_hosts[0].routes[1]".
-	NewPerRouteConfigAtLocation func(place string, config proto.Message) (any, error)
+	// NewPerRouteAt, if non-nil, is called instead of NewPerRouteConfig. It is
+	// for filters whose per-route state outlives a configuration update. place
+	// identifies the filter and the position in the chain's routes, for example
+	// "envoy.filters.http.local_ratelimit at virtual_hosts[0].routes[1]".
+	NewPerRouteAt func(place string, config proto.Message) (any, error)
 }
 
 // A ConfigWarningReporter is a filter or a per-route configuration that ignores
@@ -175,12 +174,11 @@ type ConfigWarningReporter interface {
 // guard.
 const SkippedPlugin = "; the failure policy is FAIL_OPEN, so "
 
-// ConfiguredFilterName is the name of a filter. A filter embeds it to get a
-// Name method.
-type ConfiguredFilterName string
+// Named is the name of a filter. A filter embeds it to get a Name method.
+type Named string
 
 // Name implements [HTTPFilter] and [NetworkFilter].
-func (n ConfiguredFilterName) Name() string { return string(n) }
+func (n Named) Name() string { return string(n) }
 
 // A ConfigWarningList holds warning messages about ignored configuration
 // settings. A filter or a per-route configuration embeds it to implement
@@ -193,12 +191,12 @@ func (n ConfigWarningList) ConfigWarnings() []string { return n }
 // Noop is a placeholder for a configured filter that has no effect in this
 // proxy. The warnings in its ConfigWarningList explain why.
 type Noop struct {
-	ConfiguredFilterName
+	Named
 	ConfigWarningList
 }
 
 // Request implements [HTTPFilter].
-func (*Noop) Request(*Exchange) FilterChainAction { return Continue }
+func (*Noop) Request(*Exchange) Action { return Continue }
 
 // Connect implements [NetworkFilter].
 func (*Noop) Connect(*Conn) *Denial { return nil }

@@ -11,12 +11,12 @@ type MemoryBudget interface {
 	Release(n int64)
 }
 
-// bufferBytesExemptFromLimit is how many bytes each filter buffer may hold
-// before it counts against the memory limit that all requests share. The amount
-// covers one read of a streamed body. Streaming filters therefore keep working
-// when other filters have used up the limit. The total stays bounded because
-// load shedding limits the number of requests.
-const bufferBytesExemptFromLimit = 32 << 10
+// freeBufferBytes is how many bytes each filter buffer may hold before it
+// counts against the memory limit that all requests share. The amount covers
+// one read of a streamed body. Streaming filters therefore keep working when
+// other filters have used up the limit. The total stays bounded because load
+// shedding limits the number of requests.
+const freeBufferBytes = 32 << 10
 
 // A MemoryReservation tracks the size of one buffer that a filter uses during a
 // request. The size counts against the [MemoryBudget], which is the memory
@@ -30,9 +30,9 @@ type MemoryReservation struct {
 	closed    bool
 }
 
-// NewMemoryReservation returns an empty reservation of memory from the budget
-// b. The caller must close it. Filters use [Callbacks.NewReservation] instead.
-func NewMemoryReservation(b MemoryBudget) *MemoryReservation { return &MemoryReservation{budget: b} }
+// NewReservation returns an empty reservation of memory from the budget b. The
+// caller must close it. Filters use [Callbacks.NewReservation] instead.
+func NewReservation(b MemoryBudget) *MemoryReservation { return &MemoryReservation{budget: b} }
 
 // Resize sets the size of the reservation to n bytes. It returns false and
 // keeps the previous size if the budget is exhausted.
@@ -50,7 +50,7 @@ func (r *MemoryReservation) Grow(n int) bool {
 }
 
 func (r *MemoryReservation) trySetReservedBytes(n int) bool {
-	switch more := int64(max(n, bufferBytesExemptFromLimit) - max(r.sizeBytes, bufferBytesExemptFromLimit)); {
+	switch more := int64(max(n, freeBufferBytes) - max(r.sizeBytes, freeBufferBytes)); {
 	case more < 0:
 		r.budget.Release(-more)
 	case more > 0 && (r.closed || !r.budget.TryReserve(more)):

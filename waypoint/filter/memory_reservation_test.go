@@ -10,7 +10,7 @@ import (
 func TestMemoryReservationStaysWithinBudget(t *testing.T) {
 	const kib = 1 << 10
 	budget := h2.NewBudget(200 * kib) // Half of it can be held.
-	r := filter.NewMemoryReservation(budget)
+	r := filter.NewReservation(budget)
 	check := func(step string, ok, wantOK bool, wantHeld int64) {
 		t.Helper()
 		if ok != wantOK || budget.HeldBytes() != wantHeld {

@@ -14,8 +14,8 @@ type AwaitedResource struct {
 	// IsDoneLoading reports whether the resource has arrived or is known to be
 	// unavailable for now. It may be called from any goroutine.
 	IsDoneLoading func() bool
-	// DelaysConfigActivation is true if a push that needs the filter also waits
-	// for the resource, for a limited time. Otherwise a substitute serves
-	// traffic in the meantime.
-	DelaysConfigActivation bool
+	// DelaysActivation is true if a push that needs the filter also waits for
+	// the resource, for a limited time. Otherwise a substitute serves traffic
+	// in the meantime.
+	DelaysActivation bool
 }

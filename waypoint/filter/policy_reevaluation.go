@@ -1,10 +1,9 @@
 package filter
 
-// A StatelessAuthzFilter is an HTTP or network filter whose decision is a pure
-// function of a request's attributes. After a configuration push, it is the
-// only kind of filter that is evaluated again for in-flight requests and open
-// connections.
-type StatelessAuthzFilter interface {
+// A Reevaluator is an HTTP or network filter whose decision is a pure function
+// of a request's attributes. After a configuration push, it is the only kind of
+// filter that is evaluated again for in-flight requests and open connections.
+type Reevaluator interface {
 	// Reevaluate returns the denial for x, or nil if the policy allows it. For
 	// a connection, only x.Conn is set. Reevaluate does not block, modify x or
 	// change a counter.

@@ -36,15 +36,15 @@ type Exchange struct {
 	UntrustedClientAddr netip.Addr
 	// State is the request's filter state. [Exchange.FilterState] falls back to
 	// Conn.FilterState for keys that it lacks.
-	State FilterStateMap
+	State State
 
 	// GRPCMessages counts the gRPC messages of the request. It is nil if no
 	// filter counts them. The filter that sets it must clear it in Finish.
 	GRPCMessages *GRPCMessageCounts
 
-	privateDataByFilter []perFilterRequestState
-	pendingReply        Reply
-	bodyLimit           int // set by SetBodyBufferLimit; 0 if it was not called
+	privateData  []perFilterRequestState
+	pendingReply Reply
+	bodyLimit    int // set by SetBodyBufferLimit; 0 if it was not called
 }
 
 // ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
@@ -79,24 +79,23 @@ type GRPCMessageCounts struct {
 // A perFilterRequestState is the per-request state of one filter.
 type perFilterRequestState struct{ owner, value any }
 
-// FilterPrivateData returns the private value that a filter has stored for this
-// request with [Exchange.SetFilterPrivateData], or nil if there is none. owner
-// is the key, which is usually the filter itself.
-func (x *Exchange) FilterPrivateData(owner any) any {
-	for i := range x.privateDataByFilter {
-		if x.privateDataByFilter[i].owner == owner {
-			return x.privateDataByFilter[i].value
+// PrivateData returns the private value that a filter has stored for this
+// request with [Exchange.SetPrivateData], or nil if there is none. owner is the
+// key, which is usually the filter itself.
+func (x *Exchange) PrivateData(owner any) any {
+	for i := range x.privateData {
+		if x.privateData[i].owner == owner {
+			return x.privateData[i].value
 		}
 	}
 	return nil
 }
 
-// ClearFilterPrivateData clears the values stored with SetFilterPrivateData and
-// the limit set with SetBodyBufferLimit. It is called when the request has
-// ended.
+// ClearFilterPrivateData clears the values stored with SetPrivateData and the
+// limit set with SetBodyBufferLimit. It is called when the request has ended.
 func (x *Exchange) ClearFilterPrivateData() {
-	clear(x.privateDataByFilter)
-	x.privateDataByFilter, x.bodyLimit = x.privateDataByFilter[:0], 0
+	clear(x.privateData)
+	x.privateData, x.bodyLimit = x.privateData[:0], 0
 }
 
 // Reset clears everything that a request has stored in x, and keeps the
@@ -108,27 +107,27 @@ func (x *Exchange) Reset() {
 	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
 }
 
-// SetFilterPrivateData stores a filter's private value until the request ends.
-// owner identifies the filter. A nil value removes the entry.
-// SetFilterPrivateData may be called only from Request, Response and Finish,
-// because the request body is processed on another goroutine.
-func (x *Exchange) SetFilterPrivateData(owner, value any) {
-	for i := range x.privateDataByFilter {
-		if x.privateDataByFilter[i].owner != owner {
+// SetPrivateData stores a filter's private value until the request ends. owner
+// identifies the filter. A nil value removes the entry. SetPrivateData may be
+// called only from Request, Response and Finish, because the request body is
+// processed on another goroutine.
+func (x *Exchange) SetPrivateData(owner, value any) {
+	for i := range x.privateData {
+		if x.privateData[i].owner != owner {
 			continue
 		}
 		if value == nil {
-			last := len(x.privateDataByFilter) - 1
-			x.privateDataByFilter[i] = x.privateDataByFilter[last]
-			x.privateDataByFilter[last] = perFilterRequestState{}
-			x.privateDataByFilter = x.privateDataByFilter[:last]
+			last := len(x.privateData) - 1
+			x.privateData[i] = x.privateData[last]
+			x.privateData[last] = perFilterRequestState{}
+			x.privateData = x.privateData[:last]
 			return
 		}
-		x.privateDataByFilter[i].value = value
+		x.privateData[i].value = value
 		return
 	}
 	if value != nil {
-		x.privateDataByFilter = append(x.privateDataByFilter, perFilterRequestState{owner, value})
+		x.privateData = append(x.privateData, perFilterRequestState{owner, value})
 	}
 }
 
@@ -136,9 +135,9 @@ func (x *Exchange) SetFilterPrivateData(owner, value any) {
 type Reply struct {
 	Status int
 	Body   string
-	// ResponseCodeDetails is the value of %RESPONSE_CODE_DETAILS%.
-	ResponseCodeDetails string
-	ResponseFlag        telemetry.Flag
+	// Details is the value of %RESPONSE_CODE_DETAILS%.
+	Details      string
+	ResponseFlag telemetry.Flag
 	// Cause classifies the failure for the failure log. It applies if Status is
 	// an error and the request was not denied by policy. Reason adds an
 	// explanation from the filter or from an external service.
@@ -154,11 +153,11 @@ type Reply struct {
 
 // Error implements the error interface, so that [BodyFilter.Data] can return a
 // Reply to end a request.
-func (r *Reply) Error() string { return r.ResponseCodeDetails }
+func (r *Reply) Error() string { return r.Details }
 
 // SendLocalReply ends the request with the local reply r. It returns [Stop],
 // which the filter must return from Request.
-func (x *Exchange) SendLocalReply(r Reply) FilterChainAction {
+func (x *Exchange) SendLocalReply(r Reply) Action {
 	x.pendingReply = r
 	return Stop
 }
@@ -174,9 +173,9 @@ func (x *Exchange) RecordFailOpen(cause failures.Cause, reason string) {
 // intended for package exchange.
 func (x *Exchange) HasReply() bool { return x.pendingReply.Status != 0 }
 
-// TakePendingLocalReply returns the local reply that a filter has set, and
-// clears it. It is intended for package exchange.
-func (x *Exchange) TakePendingLocalReply() Reply {
+// TakeReply returns the local reply that a filter has set, and clears it. It is
+// intended for package exchange.
+func (x *Exchange) TakeReply() Reply {
 	r := x.pendingReply
 	x.pendingReply = Reply{}
 	return r

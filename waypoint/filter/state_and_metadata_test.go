@@ -15,18 +15,18 @@ import (
 )
 
 func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
-	var outer, inner, next FilterStateMap
-	outer.Set("none", "1", NotSharedWithUpstream)
-	outer.Set("once", "2", NotSharedWithUpstream)
-	outer.Set("once", "3", SharedWithUpstreamOnce)
-	outer.Set("all", "4", SharedWithUpstreamTransitively)
-	outer.Set("gone", "5", SharedWithUpstreamTransitively)
+	var outer, inner, next State
+	outer.Set("none", "1", NotShared)
+	outer.Set("once", "2", NotShared)
+	outer.Set("once", "3", SharedOnce)
+	outer.Set("all", "4", SharedTransitively)
+	outer.Set("gone", "5", SharedTransitively)
 	outer.Delete("gone")
-	inner.Set("left from before", "6", SharedWithUpstreamTransitively)
-	outer.CopyEntriesForUpstreamConn(nil, &inner)
-	inner.CopyEntriesForUpstreamConn(nil, &next)
+	inner.Set("left from before", "6", SharedTransitively)
+	outer.ForUpstream(nil, &inner)
+	inner.ForUpstream(nil, &next)
 	for _, c := range []struct {
-		s         *FilterStateMap
+		s         *State
 		key, want string
 	}{
 		{&outer, "none", "1"}, {&outer, "gone", "-"},
@@ -49,14 +49,14 @@ func TestOnlySharedFilterStateIsCopiedUpstream(t *testing.T) {
 // key. The request's entry takes precedence. If the request's entry is not
 // shared with the upstream, neither entry is inherited.
 func TestRequestFilterStateOverridesConnFilterState(t *testing.T) {
-	var conn, request, inner FilterStateMap
-	conn.Set("of the connection", "1", SharedWithUpstreamOnce)
-	conn.Set("both", "2", SharedWithUpstreamOnce)
-	conn.Set("hidden", "3", SharedWithUpstreamTransitively)
-	request.Set("both", "4", SharedWithUpstreamOnce)
-	request.Set("hidden", "", NotSharedWithUpstream)
-	request.Set("of the request", "5", SharedWithUpstreamTransitively)
-	conn.CopyEntriesForUpstreamConn(&request, &inner)
+	var conn, request, inner State
+	conn.Set("of the connection", "1", SharedOnce)
+	conn.Set("both", "2", SharedOnce)
+	conn.Set("hidden", "3", SharedTransitively)
+	request.Set("both", "4", SharedOnce)
+	request.Set("hidden", "", NotShared)
+	request.Set("of the request", "5", SharedTransitively)
+	conn.ForUpstream(&request, &inner)
 	for key, want := range map[string]string{
 		"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5",
 	} {
@@ -72,11 +72,11 @@ func TestRequestFilterStateOverridesConnFilterState(t *testing.T) {
 
 func TestFilterStatePrefersRequestValue(t *testing.T) {
 	x := Exchange{Conn: &Conn{}}
-	x.Conn.FilterState.Set("k", "connection", NotSharedWithUpstream)
+	x.Conn.FilterState.Set("k", "connection", NotShared)
 	if v, _ := x.FilterState("k"); v != "connection" {
 		t.Errorf(`FilterState("k") = %q, want "connection"`, v)
 	}
-	x.State.Set("k", "", NotSharedWithUpstream)
+	x.State.Set("k", "", NotShared)
 	if v, ok := x.FilterState("k"); v != "" || !ok {
 		t.Errorf(`FilterState("k") = %q, %v, want the request's empty value`, v, ok)
 	}
@@ -98,12 +98,12 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
 		t.Errorf("metadata after Reset = %v, want none", m.NamespaceAsStruct("a"))
 	}
-	for i := range 2 * maxMetadataCapacityToReuse {
+	for i := range 2 * maxReusedMetadata {
 		m.SetString(strconv.Itoa(i), "k", "v")
 	}
 	m.Reset()
-	if cap(m.entries) > maxMetadataCapacityToReuse {
-		t.Errorf("capacity after Reset = %d, want at most %v", cap(m.entries), maxMetadataCapacityToReuse)
+	if cap(m.entries) > maxReusedMetadata {
+		t.Errorf("capacity after Reset = %d, want at most %v", cap(m.entries), maxReusedMetadata)
 	}
 }
 
@@ -134,19 +134,19 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 	type owner struct{ name string }
 	a, b := &owner{"a"}, &owner{"b"}
 	var x Exchange
-	x.SetFilterPrivateData(a, 1)
-	x.SetFilterPrivateData(b, 2)
-	x.SetFilterPrivateData(a, 3)
-	if x.FilterPrivateData(a) != 3 || x.FilterPrivateData(b) != 2 {
-		t.Errorf("private data of a and b = %v, %v, want 3, 2", x.FilterPrivateData(a), x.FilterPrivateData(b))
+	x.SetPrivateData(a, 1)
+	x.SetPrivateData(b, 2)
+	x.SetPrivateData(a, 3)
+	if x.PrivateData(a) != 3 || x.PrivateData(b) != 2 {
+		t.Errorf("private data of a and b = %v, %v, want 3, 2", x.PrivateData(a), x.PrivateData(b))
 	}
-	x.SetFilterPrivateData(a, nil)
-	x.SetFilterPrivateData(a, nil)
-	if x.FilterPrivateData(a) != nil || x.FilterPrivateData(b) != 2 {
-		t.Errorf("private data of a and b = %v, %v, want nil, 2", x.FilterPrivateData(a), x.FilterPrivateData(b))
+	x.SetPrivateData(a, nil)
+	x.SetPrivateData(a, nil)
+	if x.PrivateData(a) != nil || x.PrivateData(b) != 2 {
+		t.Errorf("private data of a and b = %v, %v, want nil, 2", x.PrivateData(a), x.PrivateData(b))
 	}
-	x.SetFilterPrivateData(b, nil)
-	if len(x.privateDataByFilter) != 0 {
+	x.SetPrivateData(b, nil)
+	if len(x.privateData) != 0 {
 		t.Error("private data remains after its removal, want none")
 	}
 }
@@ -188,8 +188,8 @@ func (r fakeStreamResetNotifier) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange
-	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakePendingLocalReply().Status != 403 ||
-		x.TakePendingLocalReply().Status != 0 {
+	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakeReply().Status != 403 ||
+		x.TakeReply().Status != 0 {
 		t.Error("a reply must end the request, once")
 	}
 }

@@ -6,18 +6,18 @@ import (
 	"weak"
 )
 
-// A WeakPointerMap is a map with weak pointers to its values. An entry
-// disappears when nothing else references its value. Filters use it to keep
-// state across configuration pushes: a newly compiled filter finds the value
-// that the old filter still holds. The zero value is an empty cache.
-type WeakPointerMap[K comparable, V any] struct {
+// A WeakMap is a map with weak pointers to its values. An entry disappears when
+// nothing else references its value. Filters use it to keep state across
+// configuration pushes: a newly compiled filter finds the value that the old
+// filter still holds. The zero value is an empty cache.
+type WeakMap[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
 }
 
 // GetOrCreate returns the value for key. If there is none, it calls create and
 // caches the result.
-func (s *WeakPointerMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
+func (s *WeakMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if v := s.entries[key].Value(); v != nil {
@@ -31,18 +31,18 @@ func (s *WeakPointerMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V
 		s.entries = map[K]weak.Pointer[V]{}
 	}
 	s.entries[key] = weak.Make(v)
-	runtime.AddCleanup(v, s.deleteIfGarbageCollected, key)
+	runtime.AddCleanup(v, s.deleteCollected, key)
 	return v, nil
 }
 
 // Lookup returns the value for key, or nil if there is none.
-func (s *WeakPointerMap[K, V]) Lookup(key K) *V {
+func (s *WeakMap[K, V]) Lookup(key K) *V {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.entries[key].Value()
 }
 
-func (s *WeakPointerMap[K, V]) deleteIfGarbageCollected(key K) {
+func (s *WeakMap[K, V]) deleteCollected(key K) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.entries[key].Value() == nil { // otherwise it has been created again
@@ -52,7 +52,7 @@ func (s *WeakPointerMap[K, V]) deleteIfGarbageCollected(key K) {
 
 // All yields the values that are still in use, in no particular order. yield
 // must not call methods of s.
-func (s *WeakPointerMap[K, V]) All(yield func(K, *V) bool) {
+func (s *WeakMap[K, V]) All(yield func(K, *V) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, p := range s.entries {
@@ -64,7 +64,7 @@ func (s *WeakPointerMap[K, V]) All(yield func(K, *V) bool) {
 
 // Len returns the number of entries, including any whose value has been
 // released but not yet removed.
-func (s *WeakPointerMap[K, V]) Len() int {
+func (s *WeakMap[K, V]) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.entries)

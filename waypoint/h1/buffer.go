@@ -67,15 +67,15 @@ func (b *connBuffer) ensureOneFreeByte() {
 // fill blocks until it has read more bytes from c into the buffer.
 func (b *connBuffer) fill(c message.TransportConn) error {
 	b.ensureOneFreeByte()
-	n, err := readAtLeastOneByte(c, b.data[len(b.data):cap(b.data)])
+	n, err := readSome(c, b.data[len(b.data):cap(b.data)])
 	b.data = b.data[:len(b.data)+n]
 	return err
 }
 
-// readAtLeastOneByte reads at least one byte or returns an error. It drops an
-// error that is returned together with data, because the next Read returns that
-// error again.
-func readAtLeastOneByte(c message.TransportConn, p []byte) (int, error) {
+// readSome reads at least one byte or returns an error. It drops an error that
+// is returned together with data, because the next Read returns that error
+// again.
+func readSome(c message.TransportConn, p []byte) (int, error) {
 	for range 100 {
 		n, err := c.Read(p)
 		if n > 0 {

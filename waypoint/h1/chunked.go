@@ -8,12 +8,12 @@ import "github.com/gowaypoint/gowaypoint/waypoint/header"
 //	┌─ size line ──────────┐     ┌─ data ─┐
 //	1*HEXDIG [";" …] CR LF ────► n bytes CR LF ──► size line … size 0 ──► trailer section
 type chunkDecoder struct {
-	isResponse           bool // allows padding; see parseAfterSizeDigits
-	state                chunkState
-	remainingChunkBytes  int64 // unconsumed data bytes of this chunk
-	sizeDigitCount       int
-	sizeLineLen          int
-	framingOverheadBytes int64 // see maxChunkOverhead
+	isResponse     bool // allows padding; see parseAfterSizeDigits
+	state          chunkState
+	remaining      int64 // unconsumed data bytes of this chunk
+	sizeDigitCount int
+	sizeLineLen    int
+	overheadBytes  int64 // see maxChunkOverhead
 }
 
 type chunkState uint8
@@ -24,7 +24,7 @@ const (
 	chunkInPadding                     // after whitespace following the digits
 	chunkInExtension                   // in an extension, which is dropped
 	chunkAtSizeLF                      // after the CR of the size line
-	chunkInData                        // remainingChunkBytes > 0
+	chunkInData                        // remaining > 0
 	chunkAtDataCR                      // after the data
 	chunkAtDataLF                      //
 	chunkInTrailers                    // after the last chunk; the caller continues
@@ -43,14 +43,14 @@ func (d *chunkDecoder) nextChunkData(b []byte, maxData int) (data, rest []byte, 
 			return nil, b, err
 		}
 	}
-	n := int(min(int64(min(len(b), maxData)), d.remainingChunkBytes))
+	n := int(min(int64(min(len(b), maxData)), d.remaining))
 	d.consume(n)
 	return b[:n], b[n:], nil
 }
 
 // consume records that n bytes of chunk data have been read.
 func (d *chunkDecoder) consume(n int) {
-	if d.remainingChunkBytes -= int64(n); d.remainingChunkBytes == 0 {
+	if d.remaining -= int64(n); d.remaining == 0 {
 		d.state = chunkAtDataCR
 	}
 }
@@ -64,13 +64,13 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 	switch d.state {
 	case chunkAtSize, chunkInSize:
 		if v := header.Unhex(c); v < 16 {
-			if d.remainingChunkBytes > 0 || v > 0 || !d.isResponse { // a server may pad with zeros
+			if d.remaining > 0 || v > 0 || !d.isResponse { // a server may pad with zeros
 				d.sizeDigitCount++
 			}
 			if d.sizeDigitCount > 15 { // a 16th digit could overflow int64
 				return badRequest("a chunk size is too long")
 			}
-			d.remainingChunkBytes = d.remainingChunkBytes<<4 | int64(v)
+			d.remaining = d.remaining<<4 | int64(v)
 			d.state = chunkInSize
 			return nil
 		}
@@ -97,7 +97,7 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 		if c != '\n' {
 			return badRequest("chunk data is not followed by CRLF")
 		}
-		d.state, d.remainingChunkBytes, d.sizeDigitCount, d.sizeLineLen = chunkAtSize, 0, 0, 0
+		d.state, d.remaining, d.sizeDigitCount, d.sizeLineLen = chunkAtSize, 0, 0, 0
 	}
 	return nil
 }
@@ -124,15 +124,15 @@ func (d *chunkDecoder) finishSizeLine(c byte) error {
 	if c != '\n' {
 		return badRequest("chunk-size line has a CR without an LF")
 	}
-	if d.remainingChunkBytes == 0 {
+	if d.remaining == 0 {
 		d.state = chunkInTrailers
 		return nil
 	}
 	d.state = chunkInData
-	if d.framingOverheadBytes += int64(d.sizeLineLen) - 16 - 2*d.remainingChunkBytes; d.framingOverheadBytes < 0 {
-		d.framingOverheadBytes = 0
+	if d.overheadBytes += int64(d.sizeLineLen) - 16 - 2*d.remaining; d.overheadBytes < 0 {
+		d.overheadBytes = 0
 	}
-	if d.framingOverheadBytes > maxChunkOverhead {
+	if d.overheadBytes > maxChunkOverhead {
 		return badRequest("too much chunk framing overhead for the amount of data")
 	}
 	return nil

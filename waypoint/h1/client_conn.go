@@ -94,7 +94,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	w := &s.writer
 	switch {
 	case w.err != nil:
-		return s.resetCauseOrError(w.err)
+		return s.resetCauseOr(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	}
@@ -107,7 +107,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	}
 	n, err := declaredContentLength(&h.Fields)
 	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
-		return w.discardUnsentHeaders(errInvalidHeaders)
+		return w.discardHeaders(errInvalidHeaders)
 	}
 	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgradeProtocol: h.Upgrade}
 
@@ -124,7 +124,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	switchesProtocol := s.request.isCONNECT || s.request.upgradeProtocol != ""
 	switch {
 	case (end || switchesProtocol) && n > 0:
-		return w.discardUnsentHeaders(errBodyTooShort)
+		return w.discardHeaders(errBodyTooShort)
 	case switchesProtocol:
 		w.bodyKind, end, n = noBody, true, -1
 		if s.request.upgradeProtocol != "" {
@@ -142,8 +142,8 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 		w.bodyKind = chunkedBody
 	}
 	w.remainingBodyBytes = n
-	w.isMessageFullyWritten.Store(end)
-	return s.resetCauseOrError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
+	w.done.Store(end)
+	return s.resetCauseOr(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
 // isBodilessMethod reports whether a request with this method and no body may
@@ -197,7 +197,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 			err = asBadGateway(err)
 		}
 		s.reader.err = err
-		return false, s.resetCauseOrError(err)
+		return false, s.resetCauseOr(err)
 	}
 	s.reader.skip(size)
 	s.version = fr.version
@@ -207,7 +207,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	end = s.reader.beginBody(&fr)
 	if fr.bodyKind == upgradedConnectionBody {
 		s.writer.bodyKind = upgradedConnectionBody
-		s.writer.isMessageFullyWritten.Store(false)
+		s.writer.done.Store(false)
 	}
 	s.keepAlive = fr.keepAlive
 	return end, nil

@@ -115,7 +115,7 @@ func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 
 func TestAlreadyReadBytesAreParsedFirst(t *testing.T) {
 	local, peer := newTCPPair(t)
-	ended := startServer(local, Options{AlreadyReadBytes: []byte("GET /sniffed HT")},
+	ended := startServer(local, Options{Prefix: []byte("GET /sniffed HT")},
 		func(s message.Stream, h *message.Head, _ bool) {
 			_ = s.WriteHead(&message.Head{Status: 200, Fields: parseFields("path: " + h.Path)}, true)
 		})

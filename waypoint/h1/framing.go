@@ -36,11 +36,11 @@ type framing struct {
 // while the header lines are converted to [header.Fields].
 type framingHeaders struct {
 	connectionOptions
-	hostCount, contentLengthCount, transferEncodingCount, upgradeCount int
-	host, contentLength, transferEncoding, upgrade                     string
+	hostCount, contentLengthCount, encodingCount, upgradeCount int
+	host, contentLength, transferEncoding, upgrade             string
 	// All Connection values, joined.
-	joinedConnectionHeader string
-	acceptsTrailers        bool
+	connection      string
+	acceptsTrailers bool
 }
 
 // parseHeaders parses the header lines of the complete header block b into h,
@@ -83,13 +83,13 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 			c.contentLength = value
 			f.AppendByID(id, value)
 		case header.TransferEncoding:
-			c.transferEncodingCount++
+			c.encodingCount++
 			c.transferEncoding = value
 		case header.Connection:
-			if c.joinedConnectionHeader != "" {
-				c.joinedConnectionHeader += ","
+			if c.connection != "" {
+				c.connection += ","
 			}
-			c.joinedConnectionHeader += value
+			c.connection += value
 		case header.ProxyConnection:
 			// This nonstandard header cannot list other headers for removal, as
 			// in Envoy.
@@ -109,8 +109,8 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 	if c.acceptsTrailers {
 		f.AppendByID(header.TE, "trailers")
 	}
-	if c.joinedConnectionHeader != "" {
-		if err := c.applyConnectionHeader(c.joinedConnectionHeader, f); err != nil {
+	if c.connection != "" {
+		if err := c.applyConnectionHeader(c.connection, f); err != nil {
 			return err
 		}
 	}
@@ -130,17 +130,16 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 // to both requests and responses.
 func (c *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
-	case c.transferEncodingCount > 0 && c.contentLengthCount > 0:
+	case c.encodingCount > 0 && c.contentLengthCount > 0:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
 			"both Transfer-Encoding and Content-Length are set")
-	case c.transferEncodingCount > 0 && v == message.HTTP10 && !c.isResponse:
+	case c.encodingCount > 0 && v == message.HTTP10 && !c.isResponse:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
 			"Transfer-Encoding in HTTP/1.0")
-	case c.transferEncodingCount > 1 ||
-		c.transferEncodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
+	case c.encodingCount > 1 || c.encodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
 		return 0, 0, newMalformedError(http.StatusNotImplemented, detailInvalidTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
-	case c.transferEncodingCount == 1:
+	case c.encodingCount == 1:
 		return chunkedBody, 0, nil
 	case c.contentLengthCount > 1:
 		// Even if they are equal, as in Envoy.

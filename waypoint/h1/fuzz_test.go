@@ -285,8 +285,8 @@ func FuzzChunks(f *testing.F) {
 					if d.state == chunkInTrailers {
 						return out, d.state, false
 					}
-					if d.remainingChunkBytes < 0 {
-						t.Fatalf("remainingChunkBytes = %v, want at least 0", d.remainingChunkBytes)
+					if d.remaining < 0 {
+						t.Fatalf("remaining = %v, want at least 0", d.remaining)
 					}
 					out, chunk = append(out, data...), left
 				}

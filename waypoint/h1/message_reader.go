@@ -27,8 +27,8 @@ type messageReader struct {
 	acceptsBareLF          bool  // see readRepairedResponse
 	err                    error // sticky error for Read, including io.EOF
 
-	hasStartedReadingBody singleWriterAtomicBool // a body byte has been returned
-	isMessageFullyRead    singleWriterAtomicBool
+	bodyStarted        singleWriterAtomicBool // a body byte has been returned
+	isMessageFullyRead singleWriterAtomicBool
 	// hasBodyFramingError is true if the body was malformed or truncated, so
 	// that later bytes on the connection are meaningless.
 	hasBodyFramingError singleWriterAtomicBool
@@ -51,11 +51,11 @@ func (r *messageReader) bufferedBytes() []byte {
 	return r.buf.unread()
 }
 
-// awaitAndFillBuffer reads more bytes from the connection into the read buffer.
-// If the connection is a [ConnWithWaitReadable], it waits for data before it
-// takes a buffer from the pool. This is faster because a buffer fresh from the
-// pool is probably still in the CPU cache, unlike one held during a long wait.
-func (r *messageReader) awaitAndFillBuffer() error {
+// awaitData reads more bytes from the connection into the read buffer. If the
+// connection is a [ConnWithWaitReadable], it waits for data before it takes a
+// buffer from the pool. This is faster because a buffer fresh from the pool is
+// probably still in the CPU cache, unlike one held during a long wait.
+func (r *messageReader) awaitData() error {
 	if r.buf == nil && r.readWaiter != nil {
 		if err := r.readWaiter.WaitReadable(); err != nil {
 			return err
@@ -87,9 +87,8 @@ func (r *messageReader) releaseBudget() {
 	}
 }
 
-// releaseBufferIfEmpty returns the buffer to the pool if it has no unread
-// bytes.
-func (r *messageReader) releaseBufferIfEmpty() {
+// releaseBuffer returns the buffer to the pool if it has no unread bytes.
+func (r *messageReader) releaseBuffer() {
 	if r.buf != nil && r.buf.readPos == len(r.buf.data) {
 		putBuffer(r.buf)
 		r.buf = nil
@@ -139,7 +138,7 @@ func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error
 				return nil, err
 			}
 		}
-		if err := r.awaitAndFillBuffer(); err != nil {
+		if err := r.awaitData(); err != nil {
 			switch {
 			case len(u) > 0:
 				return nil, truncatedError(err)
@@ -154,7 +153,7 @@ func (r *messageReader) readHeaderBlock(check func([]byte) error) ([]byte, error
 // skip consumes n bytes of the buffer.
 func (r *messageReader) skip(n int) {
 	r.buf.readPos += n
-	r.releaseBufferIfEmpty()
+	r.releaseBuffer()
 }
 
 // beginBody prepares r to read a body with the framing fr. It reports whether
@@ -162,7 +161,7 @@ func (r *messageReader) skip(n int) {
 func (r *messageReader) beginBody(fr *framing) (end bool) {
 	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerEndSearchOffset, r.err = fr.bodyKind, fr.contentLength,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
-	r.hasStartedReadingBody.Store(false)
+	r.bodyStarted.Store(false)
 	r.isMessageFullyRead.Store(false)
 	r.hasBodyFramingError.Store(false)
 	r.isConnUpgraded.Store(fr.bodyKind == upgradedConnectionBody)
@@ -188,7 +187,7 @@ func (r *messageReader) finish() {
 func (r *messageReader) read(p []byte) (n int, err error) {
 	switch {
 	case r.isConnUpgraded.Load():
-		if n, err = r.readFromBufferOrConn(p); err == io.EOF {
+		if n, err = r.readRaw(p); err == io.EOF {
 			r.isMessageFullyRead.Store(true)
 		} else if err != nil {
 			err = connLostError(err)
@@ -201,11 +200,11 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 	}
 	switch r.bodyKind {
 	case fixedLengthBody:
-		if n, err = r.readFromBufferOrConn(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
+		if n, err = r.readRaw(p[:min(int64(len(p)), r.remainingBodyBytes)]); err != nil {
 			return 0, r.fail(truncatedError(err))
 		}
 	case bodyUntilEOF:
-		if n, err = r.readFromBufferOrConn(p); err == io.EOF {
+		if n, err = r.readRaw(p); err == io.EOF {
 			r.finish()
 			return 0, io.EOF
 		} else if err != nil {
@@ -227,7 +226,7 @@ func (r *messageReader) countBodyBytes(n int) {
 			r.finish()
 		}
 	}
-	r.hasStartedReadingBody.Store(true)
+	r.bodyStarted.Store(true)
 }
 
 // readBodyZeroCopy returns up to limit bytes of the body in the buffer in which
@@ -243,7 +242,7 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	case r.bodyKind == fixedLengthBody:
 		limit = min(limit, r.remainingBodyBytes)
 	case r.bodyKind == chunkedBody && r.decoder.state == chunkInData:
-		limit = min(limit, r.decoder.remainingChunkBytes)
+		limit = min(limit, r.decoder.remaining)
 	default:
 		return nil
 	}
@@ -258,9 +257,9 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	return b
 }
 
-// readFromBufferOrConn reads from the buffer if it has data, and otherwise from
-// the connection.
-func (r *messageReader) readFromBufferOrConn(p []byte) (int, error) {
+// readRaw reads from the buffer if it has data, and otherwise from the
+// connection.
+func (r *messageReader) readRaw(p []byte) (int, error) {
 	if r.buf != nil {
 		n := copy(p, r.buf.unread())
 		r.skip(n)
@@ -268,7 +267,7 @@ func (r *messageReader) readFromBufferOrConn(p []byte) (int, error) {
 			return n, nil
 		}
 	}
-	return readAtLeastOneByte(r.conn, p)
+	return readSome(r.conn, p)
 }
 
 // readChunks fills p with the data of all buffered chunks. It blocks only if no
@@ -289,15 +288,15 @@ func (r *messageReader) readChunks(p []byte) (n int, err error) {
 		if err != nil {
 			_ = r.fail(err) // returned below, or by the next call
 		}
-		r.releaseBufferIfEmpty()
+		r.releaseBuffer()
 		switch {
 		case n > 0:
 			return n, nil // the next call reports any error or EOF
 		case r.err != nil:
 			return 0, r.err
-		case r.decoder.state == chunkInData && r.decoder.remainingChunkBytes >= int64(len(p)):
+		case r.decoder.state == chunkInData && r.decoder.remaining >= int64(len(p)):
 			// Read a large chunk directly from the connection into p.
-			if n, err = readAtLeastOneByte(r.conn, p); err != nil {
+			if n, err = readSome(r.conn, p); err != nil {
 				return 0, r.fail(truncatedError(err))
 			}
 			r.decoder.consume(n)

@@ -26,13 +26,13 @@ type messageWriter struct {
 	headersWritten     bool
 	err                error
 
-	isMessageFullyWritten singleWriterAtomicBool
+	done singleWriterAtomicBool
 }
 
 // beginMessage prepares w for the next message.
 func (w *messageWriter) beginMessage() {
 	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
-	w.isMessageFullyWritten.Store(false)
+	w.done.Store(false)
 }
 
 // A headerBuilder serializes a header block. It counts the lines that it
@@ -111,7 +111,7 @@ func (w *messageWriter) beginHeaders(casing *header.NameCasing) headerBuilder {
 		w.buf = getBuffer()
 	}
 	if casing == nil && w.opts.HeaderCase.ProperCase {
-		casing = header.TitleCaseHeaderNames
+		casing = header.TitleCase
 	}
 	return headerBuilder{serialized: w.buf.data[:0], casing: casing}
 }
@@ -129,7 +129,7 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 	h.endLine()
 	w.buf.data = h.serialized
 	if !h.isValid() {
-		return w.discardUnsentHeaders(errInvalidHeaders)
+		return w.discardHeaders(errInvalidHeaders)
 	}
 	if flushNow {
 		return w.flush()
@@ -206,7 +206,7 @@ func (w *messageWriter) checkBodyWrite(n int) (drop bool, err error) {
 		return false, w.err
 	case !w.headersWritten:
 		return false, errNoHeaders
-	case w.isMessageFullyWritten.Load():
+	case w.done.Load():
 		return false, errWriteAfterEnd
 	case w.bodyKind == discardedBody:
 		return true, nil
@@ -266,9 +266,9 @@ func (w *messageWriter) close() error {
 	case !w.headersWritten:
 		return errNoHeaders
 	case w.bodyKind == upgradedConnectionBody: // the headers were already flushed
-		w.isMessageFullyWritten.Store(true)
+		w.done.Store(true)
 		return w.conn.CloseWrite()
-	case w.isMessageFullyWritten.Load():
+	case w.done.Load():
 		return nil
 	case w.bodyKind == fixedLengthBody && w.remainingBodyBytes > 0:
 		return w.abort(errBodyTooShort)
@@ -278,14 +278,14 @@ func (w *messageWriter) close() error {
 		}
 		w.buf.data = append(w.buf.data, "0\r\n\r\n"...)
 	}
-	w.isMessageFullyWritten.Store(true)
+	w.done.Store(true)
 	return w.flush()
 }
 
-// discardUnsentHeaders drops the buffered headers of the current message, so
-// that the caller can write different headers instead. It returns err
-// unchanged, for use in a return statement.
-func (w *messageWriter) discardUnsentHeaders(err error) error {
+// discardHeaders drops the buffered headers of the current message, so that the
+// caller can write different headers instead. It returns err unchanged, for use
+// in a return statement.
+func (w *messageWriter) discardHeaders(err error) error {
 	w.releaseBuffer()
 	w.beginMessage()
 	return err

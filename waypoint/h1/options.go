@@ -9,19 +9,19 @@ import (
 // Options configure HTTP/1.1 on a connection. The zero value selects Envoy's
 // defaults.
 type Options struct {
-	// AlreadyReadBytes holds the bytes that protocol detection has already read
-	// from the connection. It is copied.
-	AlreadyReadBytes []byte
+	// Prefix holds the bytes that protocol detection has already read from the
+	// connection. It is copied.
+	Prefix []byte
 
 	// AcceptHTTP10 allows HTTP/1.0 requests (accept_http_10, set by istiod's
 	// PILOT_HTTP10). The connection is closed after each such request. If it is
 	// false, they are rejected with 426, as in Envoy.
 	AcceptHTTP10 bool
 
-	// UpgradeProtocolsToStrip selects protocols to remove from a request's
-	// Upgrade header (ignore_http_11_upgrade). If none is left, the request is
-	// an ordinary one. It may be nil.
-	UpgradeProtocolsToStrip interface{ Match(protocol string) bool }
+	// StripUpgrades selects protocols to remove from a request's Upgrade header
+	// (ignore_http_11_upgrade). If none is left, the request is an ordinary
+	// one. It may be nil.
+	StripUpgrades interface{ Match(protocol string) bool }
 
 	// RejectAbsoluteURL leaves a request target in absolute form unparsed in
 	// the path, where the caller rejects it (allow_absolute_url set to false).

@@ -46,18 +46,18 @@ func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 // returned false, and blocks if there are none. It returns false if the
 // connection has ended or failed; Next or ReadHead then returns the error.
 func (c *ServerConn) ReadMoreHeaderBytes() bool {
-	c.copyPartialHeadersToReadBuffer()
+	c.restorePartialHeaders()
 	// Partial headers always fit the buffer.
 	err := c.currentStream.reader.buffer().fill(c.currentStream.reader.conn)
 	if err != nil {
-		c.currentStream.reader.releaseBufferIfEmpty()
+		c.currentStream.reader.releaseBuffer()
 	}
 	return err == nil
 }
 
-// copyPartialHeadersToReadBuffer copies the incomplete request headers that
+// restorePartialHeaders copies the incomplete request headers that
 // [ServerConn.HeadersReady] has saved back into a read buffer.
-func (c *ServerConn) copyPartialHeadersToReadBuffer() {
+func (c *ServerConn) restorePartialHeaders() {
 	if c.partialHeaders != nil {
 		b := c.currentStream.reader.buffer()
 		b.data = append(b.data, c.partialHeaders...)

@@ -12,7 +12,7 @@ import (
 func TestNothingIsReadAfterAReset(t *testing.T) {
 	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{
-		AlreadyReadBytes: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
+		Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
 	})
 	s, err := sc.WaitForNextRequest()
 	if err != nil {

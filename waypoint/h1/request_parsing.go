@@ -42,8 +42,8 @@ func parseRequest(b []byte, buf *connBuffer, h *message.Head, l *Options) (frami
 	}
 	fr.keepAlive = version == message.HTTP11 && !c.connectionOptions.close
 	fr.expectsContinue = h.Fields.Has(header.Expect) && strings.EqualFold(h.Fields.Value(header.Expect), "100-continue")
-	if c.upgrade != "" && l.UpgradeProtocolsToStrip != nil {
-		c.removeIgnoredUpgrades(l.UpgradeProtocolsToStrip.Match)
+	if c.upgrade != "" && l.StripUpgrades != nil {
+		c.removeIgnoredUpgrades(l.StripUpgrades.Match)
 	}
 	return fr, c.applyUpgrade(h, &fr)
 }
@@ -258,7 +258,7 @@ func (c *framingHeaders) applyUpgrade(h *message.Head, fr *framing) error {
 		h.Fields.Del(header.ContentLength) // its value was 0
 		fr.bodyKind, fr.contentLength = noBody, 0
 	case c.upgrade != "":
-		h.Upgrade, h.ConnectionHeader = c.upgrade, c.joinedConnectionHeader
+		h.Upgrade, h.ConnectionHeader = c.upgrade, c.connection
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // be reused for another request.
 func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	conn, _ := newTCPPair(t)
-	sc := newServerConn(conn, Options{AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
+	sc := newServerConn(conn, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
 	s, err := sc.WaitForNextRequest()
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 func TestResetClearsPreviousConnection(t *testing.T) {
 	first, _ := newTCPPair(t)
 	sc := newServerConn(first, Options{
-		AlreadyReadBytes: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n"),
+		Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n"),
 	})
 	s, err := sc.WaitForNextRequest()
 	if err != nil {

@@ -100,7 +100,7 @@ func newScriptRunner(t *testing.T, role string, options []string) *scriptRunner 
 		case "http10":
 			o.AcceptHTTP10 = true
 		case "prefix":
-			o.AlreadyReadBytes = sc.parseBytes(value)
+			o.Prefix = sc.parseBytes(value)
 		case "head":
 			o.MaxHeaderBytes = sc.parseInt(value)
 		case "fields":

@@ -16,9 +16,9 @@ import (
 // at a time. Next, Finish and Close must be called from one goroutine.
 // CloseAfterNextResponse may be called from any goroutine.
 type ServerConn struct {
-	currentStream          ServerStream
-	partialHeaders         []byte // set aside by HeadersReady
-	closeAfterNextResponse atomic.Bool
+	currentStream      ServerStream
+	partialHeaders     []byte // set aside by HeadersReady
+	closeAfterResponse atomic.Bool
 }
 
 // A ServerStream is one request and its response on a [ServerConn]. It is
@@ -36,26 +36,25 @@ type ServerStream struct {
 	needs100Continue   singleWriterAtomicBool // the client is waiting for a 100
 }
 
-// Reset makes c serve the new connection conn. Any bytes in o.AlreadyReadBytes
-// are parsed first. conn may be nil, to detach c before it is pooled. The
-// previous connection must have been closed, and its streams must no longer be
-// in use.
+// Reset makes c serve the new connection conn. Any bytes in o.Prefix are parsed
+// first. conn may be nil, to detach c before it is pooled. The previous
+// connection must have been closed, and its streams must no longer be in use.
 func (c *ServerConn) Reset(conn message.TransportConn, o Options) {
 	c.currentStream.serverConn, c.partialHeaders, c.currentStream.reader.headerScanPos = c, nil, 0
-	c.closeAfterNextResponse.Store(false)
+	c.closeAfterResponse.Store(false)
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
 // Options returns the options that were passed to [ServerConn.Reset], without
-// AlreadyReadBytes. Between requests, a caller can discard this ServerConn and
-// later continue the connection with a new one that has the same options.
+// Prefix. Between requests, a caller can discard this ServerConn and later
+// continue the connection with a new one that has the same options.
 func (c *ServerConn) Options() Options { return c.currentStream.opts }
 
 // CloseAfterNextResponse drains the connection. The next response has
 // "Connection: close", and Finish then closes the connection. An idle
 // connection stays open for one more request, because closing it could race
 // with a request in transit.
-func (c *ServerConn) CloseAfterNextResponse() { c.closeAfterNextResponse.Store(true) }
+func (c *ServerConn) CloseAfterNextResponse() { c.closeAfterResponse.Store(true) }
 
 // WaitForNextRequest waits for the first byte of the next request and returns
 // its stream, which is the same object each time. It returns io.EOF if the
@@ -67,13 +66,13 @@ func (c *ServerConn) WaitForNextRequest() (message.Stream, error) {
 		false, false,
 		false, "", framing{}
 	s.needs100Continue.Store(false)
-	c.copyPartialHeadersToReadBuffer()
+	c.restorePartialHeaders()
 	if s.reader.buf == nil {
-		if err := s.reader.awaitAndFillBuffer(); err != nil {
+		if err := s.reader.awaitData(); err != nil {
 			if err == io.EOF {
 				return nil, err
 			}
-			return nil, s.resetCauseOrError(connLostError(err))
+			return nil, s.resetCauseOr(connLostError(err))
 		}
 	}
 	return s, nil
@@ -94,7 +93,7 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	s.method = h.Method
 	if err != nil {
 		s.reader.err, s.clientAborted = err, message.AsMalformed(err) == nil
-		return false, s.resetCauseOrError(err)
+		return false, s.resetCauseOr(err)
 	}
 	s.reader.skip(len(b))
 	// Only well-formed headers show where the next request starts.
@@ -140,7 +139,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	w := &s.writer
 	switch {
 	case w.err != nil:
-		return s.resetCauseOrError(w.err)
+		return s.resetCauseOr(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	case h.IsInformational() && s.version == message.HTTP10:
@@ -148,7 +147,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	}
 	n, err := declaredContentLength(&h.Fields)
 	if err != nil {
-		return w.discardUnsentHeaders(err)
+		return w.discardHeaders(err)
 	}
 	hw := w.beginHeaders(h.NameCasing)
 	if s.version == message.HTTP10 {
@@ -165,7 +164,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 
 	if h.IsInformational() {
 		s.needs100Continue.Store(s.needs100Continue.Load() && h.Status != 100)
-		return s.resetCauseOrError(w.finishHeaders(&hw, -1, true))
+		return s.resetCauseOr(w.finishHeaders(&hw, -1, true))
 	}
 	w.headersWritten = true
 	if s.wantsUpgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
@@ -176,14 +175,14 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		}
 		w.bodyKind = upgradedConnectionBody
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
-			return s.resetCauseOrError(err)
+			return s.resetCauseOr(err)
 		}
 		s.reader.isMessageFullyRead.Store(false)
 		s.reader.isConnUpgraded.Store(true)
 		if end {
 			err = w.close()
 		}
-		return s.resetCauseOrError(err)
+		return s.resetCauseOr(err)
 	}
 	switch {
 	case h.Status == 204:
@@ -191,7 +190,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	case s.method == "HEAD", h.Status == 304:
 		w.bodyKind = discardedBody
 	case end && n > 0:
-		return w.discardUnsentHeaders(errBodyTooShort)
+		return w.discardHeaders(errBodyTooShort)
 	case end:
 		w.bodyKind, n = fixedLengthBody, 0
 	case n >= 0:
@@ -206,21 +205,21 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 		s.keepAlive = false
 		hw.addField("connection", "close")
 	}
-	w.isMessageFullyWritten.Store(end)
-	return s.resetCauseOrError(w.finishHeaders(&hw, n, end))
+	w.done.Store(end)
+	return s.resetCauseOr(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
 	case !s.keepAlive, s.closeAfterResponse, s.reader.hasBodyFramingError.Load(),
-		s.serverConn.closeAfterNextResponse.Load():
+		s.serverConn.closeAfterResponse.Load():
 		return true
 	case s.wantsUpgrade:
 		// The upgrade was rejected, and the client may already have sent bytes
 		// of the other protocol.
 		return true
-	case s.reader.hasStartedReadingBody.Load():
+	case s.reader.bodyStarted.Load():
 		// The caller may stop reading the body here, and the client must know
 		// that before it sends its next request. Envoy always closes in this
 		// case.
@@ -244,7 +243,7 @@ func (s *ServerStream) CloseAfterResponse() { s.closeAfterResponse = true }
 // complete response, while the client may still be sending. It does nothing
 // unless CloseAfterNextResponse or CloseForOverload was called.
 func (s *ServerStream) HalfCloseAfterResponse() {
-	if s.closeAfterResponse && s.writer.isMessageFullyWritten.Load() {
+	if s.closeAfterResponse && s.writer.done.Load() {
 		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
@@ -266,9 +265,9 @@ func (c *ServerConn) FinishRequest() bool {
 	s.OnReset(nil)
 	switch {
 	case s.resetErr.Load() != nil:
-	case s.clientAborted && !s.writer.isMessageFullyWritten.Load():
+	case s.clientAborted && !s.writer.done.Load():
 		s.Reset(message.NoError) // as in Envoy; this is not an error
-	case !s.writer.isMessageFullyWritten.Load() || s.writer.err != nil:
+	case !s.writer.done.Load() || s.writer.err != nil:
 		s.Reset(message.InternalError)
 	case s.closingForOverload:
 	case s.writer.bodyKind == upgradedConnectionBody:

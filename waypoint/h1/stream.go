@@ -31,7 +31,7 @@ type stream struct {
 func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes int) {
 	s.opts = *o
 	s.opts.setDefaults(defaultHeaderBytes)
-	s.opts.AlreadyReadBytes = nil
+	s.opts.Prefix = nil
 	s.conn, s.version = c, message.HTTP11
 	s.reader.conn, s.reader.opts = c, &s.opts
 	s.reader.readWaiter, _ = c.(ConnWithWaitReadable)
@@ -41,9 +41,9 @@ func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes in
 	if c == nil {
 		return
 	}
-	if len(o.AlreadyReadBytes) > 0 {
+	if len(o.Prefix) > 0 {
 		b := s.reader.buffer()
-		b.data = append(b.data, o.AlreadyReadBytes...)
+		b.data = append(b.data, o.Prefix...)
 	}
 	if s.peerResetHandler == nil {
 		s.peerResetHandler = s.handlePeerReset
@@ -60,7 +60,7 @@ func (s *stream) beginExchange() {
 
 // isComplete reports whether both the request and the response are complete.
 func (s *stream) isComplete() bool {
-	return s.reader.isMessageFullyRead.Load() && s.writer.isMessageFullyWritten.Load()
+	return s.reader.isMessageFullyRead.Load() && s.writer.done.Load()
 }
 
 // releaseBuffers returns all buffers to the pool and discards their contents.
@@ -129,9 +129,9 @@ func (s *stream) localResetErr() error {
 	return nil
 }
 
-// resetCauseOrError returns the reset that caused the transport error err, if
-// there was one, and otherwise err.
-func (s *stream) resetCauseOrError(err error) error {
+// resetCauseOr returns the reset that caused the transport error err, if there
+// was one, and otherwise err.
+func (s *stream) resetCauseOr(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (s *stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := s.reader.read(p)
-	return n, s.resetCauseOrError(err)
+	return n, s.resetCauseOr(err)
 }
 
 // ReadBlock implements [message.ZeroCopyReader]. It never returns an error, and
@@ -177,7 +177,7 @@ func (s *stream) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	if err := s.writer.write(p, nil); err != nil {
-		return 0, s.resetCauseOrError(err)
+		return 0, s.resetCauseOr(err)
 	}
 	return len(p), nil
 }
@@ -188,11 +188,11 @@ func (s *stream) WriteBlock(b message.Block) error {
 		b.Free()
 		return err
 	}
-	return s.resetCauseOrError(s.writer.write(b.Bytes(), b))
+	return s.resetCauseOr(s.writer.write(b.Bytes(), b))
 }
 
 // Flush sends the headers if they are still buffered.
-func (s *stream) Flush() error { return s.resetCauseOrError(s.writer.flush()) }
+func (s *stream) Flush() error { return s.resetCauseOr(s.writer.flush()) }
 
 // CloseWrite ends the body. Ending it short of content-length is an error and
 // resets the connection. As in Envoy, trailers are dropped.
@@ -200,7 +200,7 @@ func (s *stream) CloseWrite(*header.Fields) error {
 	if err := s.localResetErr(); err != nil {
 		return err
 	}
-	return s.resetCauseOrError(s.writer.close())
+	return s.resetCauseOr(s.writer.close())
 }
 
 // Version returns the version of the last message that was read, either

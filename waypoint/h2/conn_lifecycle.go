@@ -13,11 +13,11 @@ import (
 // lifecycleState holds the deadlines and keepalive state that drive the
 // connection's single timer. It is guarded by Conn.mu.
 type lifecycleState struct {
-	settingsReceived      bool
-	settingsSentAt        time.Time // zero once acknowledged
-	lastKeepaliveAt       time.Time
-	pingSentAt            time.Time // zero if no keepalive is outstanding
-	shutdownGraceDeadline time.Time // set by Shutdown; zero if unlimited
+	settingsReceived bool
+	settingsSentAt   time.Time // zero once acknowledged
+	lastKeepaliveAt  time.Time
+	pingSentAt       time.Time // zero if no keepalive is outstanding
+	graceDeadline    time.Time // set by Shutdown; zero if unlimited
 
 	// The remaining fields track a server's graceful shutdown.
 	// finalGoAwayPending is true between the two GOAWAY frames, while streams
@@ -66,7 +66,7 @@ func (c *Conn) Shutdown(grace time.Duration) {
 	c.rejectsNewStreams, c.draining = true, true
 	now := time.Now()
 	if grace > 0 {
-		c.lifecycle.shutdownGraceDeadline = now.Add(grace)
+		c.lifecycle.graceDeadline = now.Add(grace)
 	}
 	server := !c.isClient
 	if server {
@@ -250,7 +250,7 @@ func (c *Conn) scheduleTimer(now time.Time) {
 	if !c.lifecycle.settingsReceived {
 		consider(c.startTime.Add(c.opts.PrefaceTimeout))
 	}
-	consider(c.lifecycle.shutdownGraceDeadline)
+	consider(c.lifecycle.graceDeadline)
 	if c.lifecycle.finalGoAwayPending {
 		consider(c.finalGoAwayTime())
 	}
@@ -291,7 +291,7 @@ func (c *Conn) onTimer() {
 	switch {
 	case !c.lifecycle.settingsReceived && due(c.startTime, c.opts.PrefaceTimeout):
 		end = newConnError(message.SettingsTimeout, "timed out waiting for the peer's SETTINGS")
-	case due(c.lifecycle.shutdownGraceDeadline, 0):
+	case due(c.lifecycle.graceDeadline, 0):
 		end = newConnError(message.NoError, "drain timeout expired")
 	case c.opts.KeepaliveInterval > 0 && due(c.lifecycle.pingSentAt, c.opts.KeepaliveTimeout):
 		end = newConnError(message.NoError, "peer did not respond to PING")

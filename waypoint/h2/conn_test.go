@@ -399,7 +399,7 @@ func TestOnlyDATAFramesMayUseRaisedMaxFrameSize(t *testing.T) {
 // counts the ended stream any longer.
 func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	const slots = 4
-	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{MaxStreamsBeforePeerSettings: slots},
+	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{InitialMaxStreams: slots},
 		func(s *Stream) {
 			var h message.Head
 			_, _ = s.ReadHead(&h)

@@ -8,21 +8,21 @@ import "testing"
 func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 	c := &Conn{controlFrameLimiter: newTokenBucket(10, 0)}
 	c.writer.dataFramesSent.Add(1000)
-	for i := range 1000*controlFrameQuotaPerDataFrame + 10 {
-		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
-			t.Fatalf("rateLimitControlFrames() for frame %d failed: %v", i, err)
+	for i := range 1000*quotaPerDataFrame + 10 {
+		if err := c.limitControlFrames(1, "WINDOW_UPDATE"); err != nil {
+			t.Fatalf("limitControlFrames() for frame %d failed: %v", i, err)
 		}
 	}
-	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
+	if c.limitControlFrames(1, "WINDOW_UPDATE") == nil {
 		t.Error("rateLimitControlFrames() over the burst = nil, want an error")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
 	for range maxBonusTokens {
-		if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
+		if err := c.limitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if c.rateLimitControlFrames(1, "WINDOW_UPDATE") == nil {
+	if c.limitControlFrames(1, "WINDOW_UPDATE") == nil {
 		t.Error("rateLimitControlFrames() over the maximum credit = nil, want an error")
 	}
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// rateLimitCostPerSettingsEntry is how many tokens each setting in a SETTINGS
-// frame takes from the rate limiter for incoming control frames. Other control
-// frames take one token. An empty SETTINGS frame counts as one setting. The
-// cost is high because a setting may affect every stream, and one frame can
-// hold 2,730 settings.
-const rateLimitCostPerSettingsEntry = 10
+// settingCost is how many tokens each setting in a SETTINGS frame takes from
+// the rate limiter for incoming control frames. Other control frames take one
+// token. An empty SETTINGS frame counts as one setting. The cost is high
+// because a setting may affect every stream, and one frame can hold 2,730
+// settings.
+const settingCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
@@ -27,9 +27,9 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 			c.lifecycle.settingsSentAt = time.Time{}
 		}
 		c.mu.Unlock()
-		return c.rateLimitControlFrames(1, "SETTINGS acknowledgement")
+		return c.limitControlFrames(1, "SETTINGS acknowledgement")
 	}
-	if err := c.rateLimitControlFrames(rateLimitCostPerSettingsEntry*max(1, len(p)/6), "SETTINGS"); err != nil {
+	if err := c.limitControlFrames(settingCost*max(1, len(p)/6), "SETTINGS"); err != nil {
 		return err
 	}
 	if !c.reader.settingsReceived {
@@ -44,7 +44,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
-		if err := c.applySetting(settingsFrameEntry{binary.BigEndian.Uint16(p),
+		if err := c.applySetting(setting{binary.BigEndian.Uint16(p),
 			binary.BigEndian.Uint32(p[2:])}); err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 
 // applySetting applies one of the peer's settings. The caller must hold
 // c.writer.mu.
-func (c *Conn) applySetting(s settingsFrameEntry) error {
+func (c *Conn) applySetting(s setting) error {
 	o := &c.writer
 	switch s.id {
 	case settingHeaderTableSize:
@@ -83,10 +83,10 @@ func (c *Conn) applySetting(s settingsFrameEntry) error {
 		}
 		o.peerMaxFrameSize = int(min(s.value, maxSendFrameSize))
 	case settingEnableConnectProtocol:
-		if s.value > 1 || s.value == 0 && o.peerAllowsExtendedConnect {
+		if s.value > 1 || s.value == 0 && o.extendedConnect {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
-		o.peerAllowsExtendedConnect = s.value == 1
+		o.extendedConnect = s.value == 1
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *Conn) applyPeerInitialWindow(size int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
-		s.send.largestSendWindowSeen += delta
+		s.send.maxWindow += delta
 		if s.send.window += delta; s.send.window > maxWindow {
 			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
@@ -119,9 +119,9 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 	data := [8]byte(p)
 	if h.has(flagAck) {
 		c.onPingAck(data)
-		return c.rateLimitControlFrames(1, "PING acknowledgement")
+		return c.limitControlFrames(1, "PING acknowledgement")
 	}
-	if err := c.rateLimitControlFrames(1, "PING"); err != nil {
+	if err := c.limitControlFrames(1, "PING"); err != nil {
 		return err
 	}
 	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
@@ -133,7 +133,7 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
-	if err := c.rateLimitControlFrames(1, "WINDOW_UPDATE"); err != nil {
+	if err := c.limitControlFrames(1, "WINDOW_UPDATE"); err != nil {
 		return err
 	}
 	n := int64(binary.BigEndian.Uint32(p) & maxWindow)
@@ -147,14 +147,14 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		if o.connSendWindow += n; o.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		o.sendWindowFairness.updateIfConnWindowGrew(o.connSendWindow)
-		c.wakeStreamsWaitingForFairShare()
+		o.sendWindowFairness.update(o.connSendWindow)
+		c.wakeShareWaiters()
 		o.wakeNextWaiter()
 		return nil
 	}
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.isStreamNotYetOpened(h.streamID) && !c.isAfterGoAway(h.streamID) {
+		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
 			return newConnError(message.ProtocolError, "WINDOW_UPDATE on an idle stream")
 		}
 		return nil
@@ -175,10 +175,10 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.isStreamNotYetOpened(h.streamID) && !c.isAfterGoAway(h.streamID) {
+		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
 			return newConnError(message.ProtocolError, "RST_STREAM on an idle stream")
 		}
-		return c.rateLimitControlFrames(1, "RST_STREAM")
+		return c.limitControlFrames(1, "RST_STREAM")
 	}
 	c.writer.mu.Lock()
 	responded := s.send.sentData
@@ -191,13 +191,13 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	if c.isClient || responded {
 		return nil
 	}
-	return c.rateLimitStreamReset()
+	return c.limitResets()
 }
 
 // onPriority validates a PRIORITY frame and otherwise ignores it, because
 // priorities are deprecated (RFC 9113, 5.3.2).
 func (c *Conn) onPriority(h frameHeader, p []byte) error {
-	if err := c.rateLimitControlFrames(1, "PRIORITY"); err != nil {
+	if err := c.limitControlFrames(1, "PRIORITY"); err != nil {
 		return err
 	}
 	code := message.FrameSizeError
@@ -210,7 +210,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 	if s := c.lookupStream(h.streamID); s != nil {
 		return c.resetForPeerError(s, code, "invalid PRIORITY frame")
 	}
-	if c.isStreamNotYetOpened(h.streamID) {
+	if c.isIdleStream(h.streamID) {
 		// An idle stream cannot be reset (RFC 9113, 6.4).
 		return newConnError(code, "invalid PRIORITY frame on an idle stream")
 	}
@@ -218,7 +218,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
-	if err := c.rateLimitControlFrames(1, "GOAWAY"); err != nil {
+	if err := c.limitControlFrames(1, "GOAWAY"); err != nil {
 		return err
 	}
 	last := binary.BigEndian.Uint32(p) & maxStreamID

@@ -34,7 +34,7 @@ const (
 	settingEnableConnectProtocol = 0x8
 )
 
-type settingsFrameEntry struct {
+type setting struct {
 	id    uint16
 	value uint32
 }
@@ -118,7 +118,7 @@ func appendGoAwayFrame(b []byte, last uint32, code message.ResetCode, debug stri
 	return append(b, debug...)
 }
 
-func appendSettings(b []byte, list ...settingsFrameEntry) []byte {
+func appendSettings(b []byte, list ...setting) []byte {
 	b = appendFrameHeader(b, 6*len(list), frameSettings, 0, 0)
 	for _, s := range list {
 		b = binary.BigEndian.AppendUint16(b, s.id)

@@ -16,36 +16,35 @@ type frameReader struct {
 	remainingPreface string
 	settingsReceived bool
 
-	currentDataFrame   dataFrame
-	currentHeaderBlock headerBlock
-	decoder            *hpack.Decoder
+	currentDataFrame dataFrame
+	block            headerBlock
+	decoder          *hpack.Decoder
 
-	ackedInitialWindowSize  int64 // as last acknowledged by the peer
-	connRecvWindow          int64
-	pendingConnWindowUpdate int64
+	ackedWindow    int64 // as last acknowledged by the peer
+	connRecvWindow int64
+	pendingCredit  int64
 
-	streamsToWake             []*Stream // woken at the end of the batch
-	bytesQueuedInReadBatch    int64
-	bytesQueuedSinceLastYield int64
-	numHandlersStarted        int   // for new and suspended streams
-	bytesReadWithoutCopy      int64 // read directly; see enqueueZeroCopyBuffer
-	settingsAcked             bool
-	// streamsRefusedBeforeSettingsAck counts streams that were rejected before
-	// the peer acknowledged the stream limit.
-	streamsRefusedBeforeSettingsAck int
-	// lastIDRefusedBeforeSettingsAck is the ID of the last stream counted in
-	// streamsRefusedBeforeSettingsAck.
-	lastIDRefusedBeforeSettingsAck uint32
+	streamsToWake      []*Stream // woken at the end of the batch
+	batchBytes         int64
+	bytesSinceYield    int64
+	numHandlersStarted int   // for new and suspended streams
+	zeroCopyBytes      int64 // read directly; see enqueueZeroCopy
+	settingsAcked      bool
+	// earlyRefusals counts streams that were rejected before the peer
+	// acknowledged the stream limit.
+	earlyRefusals int
+	// lastRefusedID is the ID of the last stream counted in earlyRefusals.
+	lastRefusedID uint32
 }
 
 // A dataFrame describes the DATA frame that the reader is currently consuming.
 type dataFrame struct {
-	isPartiallyRead       bool
-	stream                *Stream // nil if the payload is discarded
-	remainingPayloadBytes int
-	padding               int
-	endStream             bool
-	canReadZeroCopy       bool // unpadded and at least minZeroCopyBytes
+	isPartiallyRead bool
+	stream          *Stream // nil if the payload is discarded
+	remaining       int
+	padding         int
+	endStream       bool
+	canReadZeroCopy bool // unpadded and at least minZeroCopyBytes
 }
 
 // A connection starts with a small read buffer. When a read fills it, the
@@ -63,12 +62,12 @@ type readBuffer [largeReadBufferSize]byte
 var readBufferPool = sync.Pool{New: func() any { return new(readBuffer) }}
 
 func (r *frameReader) init(c *Conn) {
-	r.ackedInitialWindowSize, r.connRecvWindow = defaultWindow, int64(c.opts.ConnWindow)
-	r.currentHeaderBlock.maxSize = int(min(c.opts.MaxHeaderListSize, maxWindow))
-	r.currentHeaderBlock.maxFields = c.opts.AbuseLimits.MaxHeaderFields
-	r.currentHeaderBlock.allowExtendedConnect = c.opts.EnableConnectProtocol
+	r.ackedWindow, r.connRecvWindow = defaultWindow, int64(c.opts.ConnWindow)
+	r.block.maxSize = int(min(c.opts.MaxHeaderListSize, maxWindow))
+	r.block.maxFields = c.opts.AbuseLimits.MaxHeaderFields
+	r.block.allowExtendedConnect = c.opts.EnableConnectProtocol
 	r.decoder = hpack.NewDecoder(4096, func(f hpack.HeaderField) {
-		if !r.currentHeaderBlock.addField(f) {
+		if !r.block.addField(f) {
 			r.decoder.SetEmitEnabled(false) // decode the rest only for HPACK state
 		}
 	})
@@ -106,7 +105,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 			// such frame.
 			buf = append(make([]byte, 0, need), rest...)[:need]
 		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
-			!c.canReadDataFrameWithoutCopy():
+			!c.canZeroCopy():
 			large = readBufferPool.Get().(*readBuffer)
 			smallReads = 0
 			copy(large[:], rest)
@@ -137,7 +136,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 // time, because the header may be an entire frame, such as the empty DATA frame
 // that ends a stream.
 func (c *Conn) fillBuffer(buf []byte, buffered int) (n int, err error) {
-	if buffered == 0 && c.canReadDataFrameWithoutCopy() {
+	if buffered == 0 && c.canZeroCopy() {
 		if n, err = c.readDataFramesZeroCopy(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
@@ -190,7 +189,7 @@ func (c *Conn) processFrameBatch(b []byte) (used int, err error) {
 	return used, err
 }
 
-func (r *frameReader) scheduleStreamWakeup(s *Stream) {
+func (r *frameReader) scheduleWakeup(s *Stream) {
 	if !s.recv.queuedForWakeup {
 		s.recv.queuedForWakeup = true
 		r.streamsToWake = append(r.streamsToWake, s)
@@ -223,8 +222,7 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 	if h.length > int(c.opts.MaxFrameSize) {
 		return 0, newConnError(message.FrameSizeError, "a frame is longer than SETTINGS_MAX_FRAME_SIZE")
 	}
-	if r.currentHeaderBlock.awaitingContinuation &&
-		(h.typ != frameContinuation || h.streamID != r.currentHeaderBlock.streamID) {
+	if r.block.incomplete && (h.typ != frameContinuation || h.streamID != r.block.streamID) {
 		return 0, newConnError(message.ProtocolError, "a header block is interrupted by another frame")
 	}
 	if h.typ == frameData {
@@ -266,7 +264,7 @@ var frameValidationRules = [...]struct {
 // calls its handler.
 func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	if int(h.typ) >= len(frameValidationRules) {
-		return c.rateLimitControlFrames(1, "unknown")
+		return c.limitControlFrames(1, "unknown")
 	}
 	switch r := &frameValidationRules[h.typ]; {
 	case h.typ == framePushPromise:
@@ -309,14 +307,14 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 	if r.connRecvWindow -= int64(h.length); r.connRecvWindow < 0 {
 		return 0, newConnError(message.FlowControlError, "connection flow-control window exceeded")
 	}
-	r.pendingConnWindowUpdate += int64(h.length)
+	r.pendingCredit += int64(h.length)
 	end := h.has(flagEndStream)
 	if data == 0 && !end {
-		if err := c.rateLimitControlFrames(1, "empty DATA"); err != nil {
+		if err := c.limitControlFrames(1, "empty DATA"); err != nil {
 			return 0, err
 		}
 	} else {
-		c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
+		c.controlFrameLimiter.refill(quotaPerDataFrame)
 		c.rttStats.allowNextPingAfterData()
 	}
 
@@ -327,7 +325,7 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 			return 0, err
 		}
 	default:
-		ok, err := c.acceptDataFrameOrResetStream(s, h.length, data, end)
+		ok, err := c.acceptData(s, h.length, data, end)
 		if err != nil {
 			return 0, err
 		}
@@ -336,17 +334,17 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 		}
 	}
 	r.currentDataFrame = dataFrame{
-		isPartiallyRead: true, stream: s, remainingPayloadBytes: data, padding: padding, endStream: end,
+		isPartiallyRead: true, stream: s, remaining: data, padding: padding, endStream: end,
 		canReadZeroCopy: h.length >= minZeroCopyBytes && !h.has(flagPadded),
 	}
 	c.finishDataFrame()
 	return used, nil
 }
 
-// acceptDataFrameOrResetStream reports whether the stream s accepts an incoming
-// DATA frame. frame is the frame's total length, and data is its payload
-// length. If it returns false, the stream has been reset.
-func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool) (bool, error) {
+// acceptData reports whether the stream s accepts an incoming DATA frame. frame
+// is the frame's total length, and data is its payload length. If it returns
+// false, the stream has been reset.
+func (c *Conn) acceptData(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
 	ended, closed := v.endStream, v.readClosed
@@ -370,7 +368,7 @@ func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool
 		return false, c.resetForPeerError(s, message.FlowControlError, "stream flow-control window exceeded")
 	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || end && v.bodyBytes != v.contentLength):
 		return false, c.resetForPeerError(s, message.ProtocolError, "body length does not match content-length")
-	case v.responseMustHaveNoBody && data > 0:
+	case v.bodyForbidden && data > 0:
 		return false, c.resetForPeerError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")
 	case closed && data > 0:
 		s.Reset(message.NoError) // closed locally; see tunnel.Close
@@ -386,18 +384,18 @@ func (c *Conn) acceptDataFrameOrResetStream(s *Stream, frame, data int, end bool
 // stream's queue and skips padding. It returns the number of bytes consumed.
 func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 	d := &c.reader.currentDataFrame
-	n := min(len(b), d.remainingPayloadBytes)
+	n := min(len(b), d.remaining)
 	if n > 0 {
-		d.remainingPayloadBytes -= n
+		d.remaining -= n
 		if s := d.stream; s != nil {
 			v := &s.recv
 			v.mu.Lock()
 			if v.err == nil && !v.readClosed {
 				v.bodyQueue.push(b[:n])
-				c.reader.bytesQueuedInReadBatch += int64(n)
+				c.reader.batchBytes += int64(n)
 			}
 			v.mu.Unlock()
-			c.reader.scheduleStreamWakeup(s)
+			c.reader.scheduleWakeup(s)
 		}
 	}
 	skip := min(len(b)-n, d.padding)
@@ -410,13 +408,13 @@ func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 // padding have been read.
 func (c *Conn) finishDataFrame() {
 	d := &c.reader.currentDataFrame
-	if d.remainingPayloadBytes > 0 || d.padding > 0 {
+	if d.remaining > 0 || d.padding > 0 {
 		return
 	}
 	s, end := d.stream, d.endStream
 	*d = dataFrame{}
 	if s != nil && end {
-		c.enqueueZeroCopyBuffer(s) // queue the data before END_STREAM
+		c.enqueueZeroCopy(s) // queue the data before END_STREAM
 		c.onEndStream(s)
 	}
 }
@@ -429,7 +427,7 @@ func (c *Conn) onEndStream(s *Stream) {
 	s.recv.mu.Lock()
 	s.recv.endStream = true
 	s.recv.mu.Unlock()
-	c.reader.scheduleStreamWakeup(s)
+	c.reader.scheduleWakeup(s)
 	if both {
 		c.finishStream(s)
 	}
@@ -444,7 +442,7 @@ func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason strin
 			Status: 502, Details: "http2.violation.of.messaging.rule", Reason: reason,
 		},
 	})
-	return c.rateLimitStreamReset()
+	return c.limitResets()
 }
 
 // resetUnknownStream sends RST_STREAM for a stream ID that has no Stream. It
@@ -460,12 +458,12 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 		return errControlFlood
 	}
 	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
-		r.streamsRefusedBeforeSettingsAck < maxRefusedStreamsBeforeSettingsAck {
-		r.streamsRefusedBeforeSettingsAck++
-		r.lastIDRefusedBeforeSettingsAck = id
+		r.earlyRefusals < maxRefusedStreamsBeforeSettingsAck {
+		r.earlyRefusals++
+		r.lastRefusedID = id
 		return nil
 	}
-	return c.rateLimitStreamReset()
+	return c.limitResets()
 }
 
 // maxRefusedStreamsBeforeSettingsAck is how many streams the server may reject
@@ -476,9 +474,9 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 // opens a stream for every request in a burst.
 const maxRefusedStreamsBeforeSettingsAck = 10_000
 
-// isStreamNotYetOpened reports whether the stream with the given ID has not
-// been opened yet.
-func (c *Conn) isStreamNotYetOpened(id uint32) bool {
+// isIdleStream reports whether the stream with the given ID has not been opened
+// yet.
+func (c *Conn) isIdleStream(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.isClient {
@@ -491,7 +489,7 @@ func (c *Conn) isStreamNotYetOpened(id uint32) bool {
 // Depending on the stream's state, it ignores the frame, resets the stream, or
 // returns a connection error.
 func (c *Conn) handleDataOnClosedStream(id uint32) error {
-	if c.isStreamNotYetOpened(id) {
+	if c.isIdleStream(id) {
 		if c.isAfterGoAway(id) {
 			return nil
 		}
@@ -519,7 +517,7 @@ func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cause := c.closedStreams.causeOf(id)
-	if cause == causeUnknown && (c.isClient || id <= c.reader.lastIDRefusedBeforeSettingsAck) {
+	if cause == causeUnknown && (c.isClient || id <= c.reader.lastRefusedID) {
 		return causeLocalReset
 	}
 	return cause

@@ -24,22 +24,22 @@ type frameWriter struct {
 	// stream can check whether its last frame is still in buf.
 	bufferSwapCount uint64
 
-	vectoredWriteTransport LargeBodyTransport // nil if the transport cannot write blocks
-	queuedZeroCopyChunks   []zeroCopyPayload  // sorted by offset in buf
-	reusableZeroCopyList   []zeroCopyPayload
-	queuedZeroCopyBytes    int      // total size of queuedZeroCopyChunks
-	vectoredWriteBufs      [][]byte // scratch space of the writer
+	vectored            LargeBodyTransport // nil if the transport cannot write blocks
+	zeroCopy            []zeroCopyPayload  // sorted by offset in buf
+	spareZeroCopy       []zeroCopyPayload
+	queuedZeroCopyBytes int      // total size of zeroCopy
+	vectoredWriteBufs   [][]byte // scratch space of the writer
 
-	nextBufferSizeHint     int // in bytes; sizes the next buffer
-	queuedControlFrames    int
-	connSendWindow         int64
-	sendWindowFairness     perStreamSendLimits // how streams share the window
-	announcedInitialWindow initialWindowSetting
-	blockedDataWriters     int // streams waiting on dataWritableCond
+	nextBufferSizeHint  int // in bytes; sizes the next buffer
+	queuedControlFrames int
+	connSendWindow      int64
+	sendWindowFairness  perStreamSendLimits // how streams share the window
+	announcedWindow     initialWindowSetting
+	blockedDataWriters  int // streams waiting on dataWritableCond
 
-	peerInitialWindow         int64
-	peerMaxFrameSize          int
-	peerAllowsExtendedConnect bool
+	peerInitialWindow int64
+	peerMaxFrameSize  int
+	extendedConnect   bool
 
 	headerEncoder headerEncoder
 	inlineWrites  inlineWriteState
@@ -92,16 +92,16 @@ func freeOutputBuffer(b *outputBuffer) {
 }
 
 func (o *frameWriter) init(bulk LargeBodyTransport) {
-	o.vectoredWriteTransport = bulk
+	o.vectored = bulk
 	o.writerCond.L, o.dataWritableCond.L, o.headersWritableCond.L = &o.mu, &o.mu, &o.mu
 	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
-	o.sendWindowFairness.updateIfConnWindowGrew(defaultWindow)
+	o.sendWindowFairness.update(defaultWindow)
 	o.headerEncoder.init(o)
 }
 
-// getOrAllocateOutputBuffer returns the buffer to which frames are appended,
-// allocating it if necessary. The caller must hold o.mu.
-func (o *frameWriter) getOrAllocateOutputBuffer() *outputBuffer {
+// ensureBuffer returns the buffer to which frames are appended, allocating it
+// if necessary. The caller must hold o.mu.
+func (o *frameWriter) ensureBuffer() *outputBuffer {
 	if o.buf == nil {
 		o.buf = newOutputBuffer(o.nextBufferSizeHint)
 	}
@@ -112,7 +112,7 @@ func (o *frameWriter) getOrAllocateOutputBuffer() *outputBuffer {
 // caller must hold o.mu. Small writes may skip this call, because append grows
 // the buffer if necessary.
 func (o *frameWriter) reserveBufferSpace(n int) {
-	b := o.getOrAllocateOutputBuffer()
+	b := o.ensureBuffer()
 	if len(b.b)+n <= cap(b.b) {
 		return
 	}
@@ -128,7 +128,7 @@ func (o *frameWriter) reserveBufferSpace(n int) {
 // Write appends p to the pending buffer and never fails. The HPACK encoder
 // writes its output here.
 func (o *frameWriter) Write(p []byte) (int, error) {
-	b := o.getOrAllocateOutputBuffer()
+	b := o.ensureBuffer()
 	b.b = append(b.b, p...)
 	return len(p), nil
 }
@@ -188,7 +188,7 @@ func (o *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []by
 		return false
 	}
 	o.queuedControlFrames++
-	b := o.getOrAllocateOutputBuffer()
+	b := o.ensureBuffer()
 	b.b = add(b.b)
 	o.wakeWriter()
 	return true
@@ -218,9 +218,9 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		runtime.Gosched() // let newly woken streams add frames
 		o.mu.Lock()
 
-		buf, blocks := o.buf, o.queuedZeroCopyChunks
+		buf, blocks := o.buf, o.zeroCopy
 		o.buf, o.queuedControlFrames = nil, 0
-		o.queuedZeroCopyChunks, o.queuedZeroCopyBytes, o.reusableZeroCopyList = o.reusableZeroCopyList, 0, nil
+		o.zeroCopy, o.queuedZeroCopyBytes, o.spareZeroCopy = o.spareZeroCopy, 0, nil
 		o.bufferSwapCount++
 		o.inlineWrites.updateAllowanceOnFlush()
 		o.wakeNextWaiter()
@@ -235,7 +235,7 @@ func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		// Remember the batch size, so that the next buffer starts large enough.
 		// The value decays slowly, because batch sizes vary.
 		o.nextBufferSizeHint = max(size, o.nextBufferSizeHint-o.nextBufferSizeHint/8)
-		o.reusableZeroCopyList = blocks[:0]
+		o.spareZeroCopy = blocks[:0]
 		if err != nil {
 			return o.fail(err)
 		}
@@ -258,7 +258,7 @@ func (o *frameWriter) close(last func(b []byte) []byte) {
 	if o.closing || o.err != nil {
 		return
 	}
-	b := o.getOrAllocateOutputBuffer()
+	b := o.ensureBuffer()
 	b.b = last(b.b)
 	o.closing = true
 	o.writerCond.Signal()
@@ -277,7 +277,7 @@ type zeroCopyPayload struct {
 // queueZeroCopyChunk queues c after the bytes that are currently in the output.
 // The caller must hold o.mu.
 func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
-	o.queuedZeroCopyChunks = append(o.queuedZeroCopyChunks, zeroCopyPayload{len(o.getOrAllocateOutputBuffer().b), c})
+	o.zeroCopy = append(o.zeroCopy, zeroCopyPayload{len(o.ensureBuffer().b), c})
 	o.queuedZeroCopyBytes += c.len()
 }
 
@@ -290,7 +290,7 @@ func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload
 		return int64(n), err
 	}
 	o.vectoredWriteBufs = buildVectoredWriteBuffers(o.vectoredWriteBufs[:0], b, blocks)
-	n, err := o.vectoredWriteTransport.WriteBuffers(o.vectoredWriteBufs)
+	n, err := o.vectored.WriteBuffers(o.vectoredWriteBufs)
 	clear(o.vectoredWriteBufs)
 	for _, p := range blocks {
 		p.pooledBuffer.free()

@@ -22,7 +22,7 @@ const (
 // HEADERS frame and any CONTINUATION frames. Headers are validated as the HPACK
 // decoder emits them (RFC 9113, 8.2 and 8.3).
 type headerBlock struct {
-	awaitingContinuation bool // END_HEADERS has not arrived yet
+	incomplete bool // END_HEADERS has not arrived yet
 	// fragments accumulates the block until END_HEADERS arrives. If the HPACK
 	// decoder buffered it instead, it would keep that memory for the life of
 	// the connection.

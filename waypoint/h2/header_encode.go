@@ -21,9 +21,9 @@ type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *frameWriter
 	cache encodedHeaderCache
-	// tableSizeUpdatePending is set when a dynamic table size update (RFC 7541,
-	// 4.2) must precede the next header. Package hpack writes that update.
-	tableSizeUpdatePending bool
+	// resizePending is set when a dynamic table size update (RFC 7541, 4.2)
+	// must precede the next header. Package hpack writes that update.
+	resizePending bool
 }
 
 func (e *headerEncoder) init(o *frameWriter) { e.hpack, e.out = hpack.NewEncoder(o), o }
@@ -31,7 +31,7 @@ func (e *headerEncoder) init(o *frameWriter) { e.hpack, e.out = hpack.NewEncoder
 func (e *headerEncoder) setTableSize(n uint32) {
 	e.hpack.SetMaxDynamicTableSize(min(n, encoderTableSize))
 	e.cache.invalidate()
-	e.tableSizeUpdatePending = true
+	e.resizePending = true
 }
 
 // writeField encodes one header with HPACK. Most headers are already in the
@@ -39,8 +39,8 @@ func (e *headerEncoder) setTableSize(n uint32) {
 // neverIndex is true, the header is written as a literal. All other headers are
 // encoded by package hpack, which maintains the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
-	b := e.out.getOrAllocateOutputBuffer()
-	if neverIndex && !e.tableSizeUpdatePending {
+	b := e.out.ensureBuffer()
+	if neverIndex && !e.resizePending {
 		b.b = appendNeverIndexedLiteral(b.b, name, value)
 		return
 	}
@@ -55,10 +55,10 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	at := len(b.b)
 	// WriteField can only return errors from output.Write, which never fails.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
-	b = e.out.getOrAllocateOutputBuffer()
+	b = e.out.ensureBuffer()
 	e.cache.recordEncoding(m, name, value, b.b[at:])
-	if e.tableSizeUpdatePending {
-		e.tableSizeUpdatePending = false
+	if e.resizePending {
+		e.resizePending = false
 		e.cache.invalidate()
 	}
 }

@@ -16,7 +16,7 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 		return err
 	}
 	r := &c.reader
-	b := &r.currentHeaderBlock
+	b := &r.block
 	b.streamID, b.endStream, b.stream, b.continuationCount, b.resetCode = h.streamID, h.has(flagEndStream), nil,
 		0, message.NoError
 	kind, err := c.classifyHeaders(h)
@@ -34,7 +34,7 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 	b.begin(kind, head)
 	r.decoder.SetEmitEnabled(kind != headerBlockDiscard)
 	if len(fragment) == 0 && !h.has(flagEndHeaders) {
-		if err := c.rateLimitControlFrames(1, "empty HEADERS"); err != nil {
+		if err := c.limitControlFrames(1, "empty HEADERS"); err != nil {
 			return err
 		}
 	}
@@ -69,10 +69,10 @@ func parseHeadersPayload(h frameHeader, p []byte) (fragment []byte, selfDependen
 // classifyHeaders determines the kind of a header block from the state of its
 // stream.
 func (c *Conn) classifyHeaders(h frameHeader) (headerBlockKind, error) {
-	b := &c.reader.currentHeaderBlock
+	b := &c.reader.block
 	s := c.lookupStream(h.streamID)
 	if s == nil {
-		return c.classifyHeadersOnUnknownStream(h.streamID)
+		return c.classifyUnknownStream(h.streamID)
 	}
 	b.stream = s
 	s.recv.mu.Lock()
@@ -91,13 +91,13 @@ func (c *Conn) classifyHeaders(h frameHeader) (headerBlockKind, error) {
 	}
 }
 
-func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error) {
-	b := &c.reader.currentHeaderBlock
+func (c *Conn) classifyUnknownStream(id uint32) (headerBlockKind, error) {
+	b := &c.reader.block
 	if c.isClient {
-		if c.isStreamNotYetOpened(id) {
+		if c.isIdleStream(id) {
 			return headerBlockDiscard, newConnError(message.ProtocolError, "HEADERS on a stream that was never opened")
 		}
-		return headerBlockDiscard, c.handleHeadersOnClosedStream(id)
+		return headerBlockDiscard, c.handleLateHeaders(id)
 	}
 	if id%2 == 0 {
 		return headerBlockDiscard, newConnError(message.ProtocolError, "client opened a stream with an even ID")
@@ -108,7 +108,7 @@ func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error
 	c.mu.Lock()
 	if id <= c.lastPeerStreamID {
 		c.mu.Unlock()
-		return headerBlockDiscard, c.handleHeadersOnClosedStream(id)
+		return headerBlockDiscard, c.handleLateHeaders(id)
 	}
 	c.lastPeerStreamID = id
 	limit := int(min(c.opts.MaxConcurrentStreams, maxWindow/2))
@@ -128,15 +128,15 @@ func (c *Conn) classifyHeadersOnUnknownStream(id uint32) (headerBlockKind, error
 	return headerBlockRequest, nil
 }
 
-// handleHeadersOnClosedStream handles a HEADERS frame on a closed stream.
-// Depending on how the stream closed, it ignores the frame, arranges for a
-// stream reset, or returns a connection error.
-func (c *Conn) handleHeadersOnClosedStream(id uint32) error {
+// handleLateHeaders handles a HEADERS frame on a closed stream. Depending on
+// how the stream closed, it ignores the frame, arranges for a stream reset, or
+// returns a connection error.
+func (c *Conn) handleLateHeaders(id uint32) error {
 	switch c.closeCauseOf(id) {
 	case causeLocalReset: // may be trailers that crossed the reset
-		return c.rateLimitControlFrames(1, "late HEADERS")
+		return c.limitControlFrames(1, "late HEADERS")
 	case causePeerReset:
-		c.reader.currentHeaderBlock.resetCode = message.StreamClosed
+		c.reader.block.resetCode = message.StreamClosed
 		return nil
 	case causeCompleted:
 		return newConnError(message.StreamClosed, "HEADERS on a stream that has ended")
@@ -146,8 +146,8 @@ func (c *Conn) handleHeadersOnClosedStream(id uint32) error {
 }
 
 func (c *Conn) onContinuation(h frameHeader, p []byte) error {
-	b := &c.reader.currentHeaderBlock
-	if !b.awaitingContinuation {
+	b := &c.reader.block
+	if !b.incomplete {
 		return newConnError(message.ProtocolError, "CONTINUATION without HEADERS")
 	}
 	if b.continuationCount++; b.continuationCount > c.opts.AbuseLimits.MaxContinuations {
@@ -160,9 +160,9 @@ func (c *Conn) onContinuation(h frameHeader, p []byte) error {
 // block is complete, it decodes and dispatches it.
 func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 	r := &c.reader
-	b := &r.currentHeaderBlock
-	b.awaitingContinuation = !h.has(flagEndHeaders)
-	if b.awaitingContinuation || len(b.fragments) > 0 {
+	b := &r.block
+	b.incomplete = !h.has(flagEndHeaders)
+	if b.incomplete || len(b.fragments) > 0 {
 		if !c.opts.Budget.TryReserve(int64(len(p))) {
 			return newConnError(message.EnhanceYourCalm,
 				"not enough memory for a header block that spans multiple frames")
@@ -170,7 +170,7 @@ func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 		b.fragments = append(b.fragments, p...)
 		p = b.fragments
 	}
-	if b.awaitingContinuation {
+	if b.incomplete {
 		return nil
 	}
 	_, err := r.decoder.Write(p)
@@ -188,7 +188,7 @@ func (c *Conn) addHeaderFragment(h frameHeader, p []byte) error {
 // releaseHeaderFragments discards the buffered fragments of the current header
 // block and releases their budget.
 func (c *Conn) releaseHeaderFragments() {
-	b := &c.reader.currentHeaderBlock
+	b := &c.reader.block
 	c.opts.Budget.Release(int64(len(b.fragments)))
 	b.fragments = nil
 }
@@ -196,7 +196,7 @@ func (c *Conn) releaseHeaderFragments() {
 // dispatchHeaderBlock acts on a fully decoded header block. It opens a stream
 // for a request, delivers a response or trailers, or resets the stream.
 func (c *Conn) dispatchHeaderBlock() error {
-	b := &c.reader.currentHeaderBlock
+	b := &c.reader.block
 	head := b.head
 	b.head = nil
 	var err error
@@ -248,7 +248,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	s.isConnect = head.Method == "CONNECT" || head.Upgrade != ""
 	s.isExtendedConnect = head.Upgrade != ""
 	v := &s.recv
-	v.nextUnreadHeaders, v.headersHaveEndStream = head, b.endStream
+	v.nextUnreadHeaders, v.headersOnly = head, b.endStream
 	v.endStream, v.finalHeadersSeen, v.handlerNotStarted = b.endStream, true, true
 	v.isTunnel = s.isConnect
 	v.contentLength = b.contentLength
@@ -258,7 +258,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if b.size > largeHeaderSize {
 		v.reservedHeaderBytes = int64(b.size)
 	}
-	v.window = newRecvWindow(c.reader.ackedInitialWindowSize, c)
+	v.window = newRecvWindow(c.reader.ackedWindow, c)
 	c.writer.mu.Lock()
 	s.send.initWindow(c.writer.peerInitialWindow) // only this goroutine changes peerInitialWindow
 	c.writer.mu.Unlock()
@@ -281,8 +281,8 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)
 	}
-	c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
-	c.reader.scheduleStreamWakeup(s)
+	c.controlFrameLimiter.refill(quotaPerDataFrame)
+	c.reader.scheduleWakeup(s)
 }
 
 // handleResponse validates the decoded response headers in head and delivers
@@ -310,7 +310,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
 	if final {
-		v.finalHeadersSeen, v.isTunnel, v.responseMustHaveNoBody = true, tunnel, bodiless
+		v.finalHeadersSeen, v.isTunnel, v.bodyForbidden = true, tunnel, bodiless
 		if !bodiless {
 			v.contentLength = b.contentLength
 		}
@@ -327,16 +327,16 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	switch {
 	case v.err != nil: // the stream was reset concurrently
 	case v.nextUnreadHeaders == nil:
-		v.nextUnreadHeaders, v.headersHaveEndStream = head, b.endStream
+		v.nextUnreadHeaders, v.headersOnly = head, b.endStream
 	default:
 		v.queuedHeads = append(v.queuedHeads, queuedHeaderBlock{head, b.endStream})
 	}
 	v.mu.Unlock()
-	c.controlFrameLimiter.refill(controlFrameQuotaPerDataFrame)
+	c.controlFrameLimiter.refill(quotaPerDataFrame)
 	if b.endStream {
 		c.onEndStream(s)
 	} else {
-		c.reader.scheduleStreamWakeup(s)
+		c.reader.scheduleWakeup(s)
 	}
 	return nil, nil
 }

@@ -11,18 +11,18 @@ import (
 //
 // A handler that waits for an idle peer holds a goroutine whose stack has grown
 // to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
-// proxy's memory. [Conn.ReleaseGoroutinesOfIdleStreams], which is called about
-// once a second while handlers are waiting, therefore suspends handlers that
-// have been waiting since its previous call. When the peer sends data, a new
-// goroutine resumes the handler. Busy streams are not affected.
+// proxy's memory. [Conn.SuspendIdle], which is called about once a second while
+// handlers are waiting, therefore suspends handlers that have been waiting
+// since its previous call. When the peer sends data, a new goroutine resumes
+// the handler. Busy streams are not affected.
 type idleHandlerState struct {
-	waitingForPeerData bool          // blocked in WaitReadableOrReleaseGoroutine
-	wasIdleAtLastScan  bool          // already waiting at the last ReleaseGoroutinesOfIdleStreams
-	suspendRequested   bool          // set by ReleaseGoroutinesOfIdleStreams
+	waitingForPeerData bool          // blocked in WaitOrSuspend
+	wasIdle            bool          // already waiting at the last SuspendIdle
+	suspendRequested   bool          // set by SuspendIdle
 	resumeHandler      func()        // non-nil while suspended
 	idleTimeout        time.Duration // set by SetIdleTimeout; 0 means none
-	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which
-	// ReleaseGoroutinesOfIdleStreams first found the handler waiting.
+	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which SuspendIdle
+	// first found the handler waiting.
 	idleSinceUnixNanos int64
 	// suspendCount counts the goroutines on which the handler was suspended,
 	// and handlerReturnCount those that have returned from the handler. The
@@ -39,24 +39,24 @@ type SuspendableStreamHandler interface {
 	Suspend() (resume func())
 }
 
-// WaitReadableOrReleaseGoroutine waits for the tunnel to become readable, and
-// lets the calling goroutine exit if the wait is long. It returns false when
-// Read would not block.
+// WaitOrSuspend waits for the tunnel to become readable, and lets the calling
+// goroutine exit if the wait is long. It returns false when Read would not
+// block.
 //
-// It returns true if the periodic scan in [Conn.ReleaseGoroutinesOfIdleStreams]
-// finds the tunnel idle first. The caller must then return from the stream's
-// handler without using the stream again. The stream stays open.
+// It returns true if the periodic scan in [Conn.SuspendIdle] finds the tunnel
+// idle first. The caller must then return from the stream's handler without
+// using the stream again. The stream stays open.
 //
-// Before it returns true, WaitReadableOrReleaseGoroutine obtains a continuation
-// function from handler (see [SuspendableStreamHandler]). A new goroutine calls
-// that function when data, the end of the stream or an error arrives. The
-// function then acts as the stream's handler, under the same rules.
-func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler) (suspended bool) {
+// Before it returns true, WaitOrSuspend obtains a continuation function from
+// handler (see [SuspendableStreamHandler]). A new goroutine calls that function
+// when data, the end of the stream or an error arrives. The function then acts
+// as the stream's handler, under the same rules.
+func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool) {
 	r := &t.recv
 	p := &r.handlerSuspension
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.waitingForPeerData, p.wasIdleAtLastScan, p.suspendRequested = true, false, false
+	p.waitingForPeerData, p.wasIdle, p.suspendRequested = true, false, false
 	t.conn.scheduleIdleStreamCheck()
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
@@ -74,16 +74,15 @@ func (t tunnel) WaitReadableOrReleaseGoroutine(handler SuspendableStreamHandler)
 	readable := !wouldBlock()
 	r.mu.Unlock()
 	if readable { // became readable while Suspend was running
-		t.resumeSuspendedHandler()
+		t.resume()
 	}
 	return true
 }
 
-// SetIdleTimeout sets the tunnel's idle timeout. If
-// WaitReadableOrReleaseGoroutine waits for longer than the timeout, the wait
-// ends as if the peer had closed the tunnel. Zero means no timeout. Only the
-// periodic calls of [Conn.ReleaseGoroutinesOfIdleStreams] check the timeout, so
-// it may fire late by up to the interval between those calls.
+// SetIdleTimeout sets the tunnel's idle timeout. If WaitOrSuspend waits for
+// longer than the timeout, the wait ends as if the peer had closed the tunnel.
+// Zero means no timeout. Only the periodic calls of [Conn.SuspendIdle] check
+// the timeout, so it may fire late by up to the interval between those calls.
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
@@ -91,21 +90,19 @@ func (t tunnel) SetIdleTimeout(after time.Duration) {
 }
 
 // scheduleIdleStreamCheck calls [Options.OnStreamHandlerIdle], unless it has
-// been called since the last call of ReleaseGoroutinesOfIdleStreams.
+// been called since the last call of SuspendIdle.
 func (c *Conn) scheduleIdleStreamCheck() {
-	if c.opts.OnStreamHandlerIdle != nil && !c.isIdleStreamCheckPending.Load() &&
-		!c.isIdleStreamCheckPending.Swap(true) {
+	if c.opts.OnStreamHandlerIdle != nil && !c.idleCheckPending.Load() && !c.idleCheckPending.Swap(true) {
 		c.opts.OnStreamHandlerIdle()
 	}
 }
 
-// ReleaseGoroutinesOfIdleStreams releases the goroutines of streams that have
-// been waiting in WaitReadableOrReleaseGoroutine since the previous call, and
-// returns their number. It also enforces the idle timeouts set by
-// SetIdleTimeout, and returns the time until the next one expires, or 0 if
-// there is none.
-func (c *Conn) ReleaseGoroutinesOfIdleStreams() (suspended int, nextTimeout time.Duration) {
-	c.isIdleStreamCheckPending.Store(false)
+// SuspendIdle releases the goroutines of streams that have been waiting in
+// WaitOrSuspend since the previous call, and returns their number. It also
+// enforces the idle timeouts set by SetIdleTimeout, and returns the time until
+// the next one expires, or 0 if there is none.
+func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
+	c.idleCheckPending.Store(false)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
@@ -114,7 +111,7 @@ func (c *Conn) ReleaseGoroutinesOfIdleStreams() (suspended int, nextTimeout time
 		r := &s.recv
 		r.mu.Lock()
 		p := &r.handlerSuspension
-		if p.waitingForPeerData && !p.wasIdleAtLastScan {
+		if p.waitingForPeerData && !p.wasIdle {
 			p.idleSinceUnixNanos = now
 		}
 		idle := false
@@ -126,16 +123,16 @@ func (c *Conn) ReleaseGoroutinesOfIdleStreams() (suspended int, nextTimeout time
 			}
 		}
 		if idle {
-			r.readClosed, r.isClosedForReadingOnly = true, true
+			r.readClosed, r.readShutdown = true, true
 		}
 		if p.waitingForPeerData {
-			if p.suspendRequested = p.wasIdleAtLastScan; p.suspendRequested {
+			if p.suspendRequested = p.wasIdle; p.suspendRequested {
 				suspended++
 				r.readCond.Broadcast()
 			} else {
 				c.scheduleIdleStreamCheck()
 			}
-			p.wasIdleAtLastScan = true
+			p.wasIdle = true
 		}
 		r.mu.Unlock()
 		if idle {
@@ -151,11 +148,11 @@ func (c *Conn) ReleaseGoroutinesOfIdleStreams() (suspended int, nextTimeout time
 func (s *Stream) wakeReader() {
 	s.recv.readCond.Broadcast()
 	if s.recv.isHandlerSuspended.Load() {
-		s.resumeSuspendedHandler()
+		s.resume()
 	}
 }
 
-func (s *Stream) resumeSuspendedHandler() {
+func (s *Stream) resume() {
 	r := &s.recv
 	r.mu.Lock()
 	f := r.handlerSuspension.resumeHandler
@@ -163,7 +160,7 @@ func (s *Stream) resumeSuspendedHandler() {
 	r.isHandlerSuspended.Store(false)
 	r.mu.Unlock()
 	if f != nil {
-		s.conn.opts.Workers.start(workerPoolTask{stream: s, resumeSuspendedHandler: f})
+		s.conn.opts.Workers.start(task{stream: s, resume: f})
 	}
 }
 

@@ -54,9 +54,9 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 			continue
 		}
 		w := &s.send
-		last := outputFrameLocation{w.lastFrameBufferGeneration, w.lastFrameOffsetInWriteBuffer}
-		do(s, w.writeBlockedOnPeer && w.writePositionAtLastCheck == last)
-		w.writePositionAtLastCheck = last
+		last := outputFrameLocation{w.lastFrameGeneration, w.lastFrameOffset}
+		do(s, w.writeBlockedOnPeer && w.checkedPosition == last)
+		w.checkedPosition = last
 	}
 }
 

@@ -32,20 +32,20 @@ import (
 // Actual memory use can be slightly more than twice this total, because buffers
 // may be only half full.
 type MemoryBudget struct {
-	limit                       atomic.Int64
-	recvWindowGrowthBytes       atomic.Int64
-	queuedBytes                 atomic.Int64
-	bytesReservedByCallers      atomic.Int64
-	initialWindowForCurrentLoad atomic.Int64 // set by AdjustInitialWindowForLoad; 0 if never set
+	limit         atomic.Int64
+	grownBytes    atomic.Int64
+	queuedBytes   atomic.Int64
+	reservedBytes atomic.Int64
+	loadWindow    atomic.Int64 // set by AdjustInitialWindowForLoad; 0 if never set
 
 	// openTunnelCount is the number of tunnels that clients have open. Clients
 	// can fill the windows of all their tunnels before the proxy can react, so
 	// the initial window also shrinks when these windows together would exceed
 	// half the limit.
 	openTunnelCount atomic.Int64
-	// initialWindowForTunnels is the initial window, in bytes, of streams that
-	// clients open. Zero means normalInitialWindow.
-	initialWindowForTunnels atomic.Int64
+	// tunnelWindow is the initial window, in bytes, of streams that clients
+	// open. Zero means normalInitialWindow.
+	tunnelWindow atomic.Int64
 }
 
 // NewBudget returns a Budget of limit bytes. A quarter of the process's memory
@@ -66,7 +66,7 @@ func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
 // RecvWindowGrowthBytes returns the total number of bytes by which the receive
 // windows of open streams exceed their initial size.
-func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.recvWindowGrowthBytes.Load() }
+func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load() }
 
 // AdjustInitialWindowForLoad shrinks or restores the initial HTTP/2 stream
 // window to suit the given number of in-flight requests. It chooses a size at
@@ -81,7 +81,7 @@ func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, u
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
 		initial /= 2
 	}
-	b.initialWindowForCurrentLoad.Store(initial)
+	b.loadWindow.Store(initial)
 	if initial == minInitialWindow {
 		return math.MaxInt64, false
 	}
@@ -103,12 +103,12 @@ func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
 	if b == nil {
 		return size
 	}
-	if initial := b.initialWindowForCurrentLoad.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.loadWindow.Load(); initial > 0 && initial < normalInitialWindow {
 		size = min(initial, size)
 	}
 	if !client {
 		// Otherwise the configured window applies.
-		if initial := b.initialWindowForTunnels.Load(); initial > 0 && initial < normalInitialWindow {
+		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow {
 			size = min(initial, size)
 		}
 	}
@@ -124,13 +124,13 @@ func (b *MemoryBudget) adjustTunnelCount(n int64) {
 		return
 	}
 	tunnels := b.openTunnelCount.Add(n)
-	initial := cmp.Or(b.initialWindowForTunnels.Load(), normalInitialWindow)
+	initial := cmp.Or(b.tunnelWindow.Load(), normalInitialWindow)
 	switch {
 	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
-		b.initialWindowForTunnels.Store(initial / 2)
+		b.tunnelWindow.Store(initial / 2)
 	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
 		// Hysteresis, to avoid frequent changes.
-		b.initialWindowForTunnels.Store(initial * 2)
+		b.tunnelWindow.Store(initial * 2)
 	}
 }
 
@@ -145,11 +145,11 @@ func (b *MemoryBudget) reserveWindowGrowth(n int64) bool {
 		return true
 	}
 	maxGrowth := b.limit.Load() / 2
-	if initial := b.initialWindowForCurrentLoad.Load(); initial > 0 && initial < normalInitialWindow {
+	if initial := b.loadWindow.Load(); initial > 0 && initial < normalInitialWindow {
 		maxGrowth /= 4 // many requests are in flight
 	}
-	if b.recvWindowGrowthBytes.Add(n) > maxGrowth {
-		b.recvWindowGrowthBytes.Add(-n)
+	if b.grownBytes.Add(n) > maxGrowth {
+		b.grownBytes.Add(-n)
 		return false
 	}
 	return true
@@ -157,11 +157,11 @@ func (b *MemoryBudget) reserveWindowGrowth(n int64) bool {
 
 func (b *MemoryBudget) releaseWindowGrowth(n int64) {
 	if b != nil && n != 0 {
-		b.recvWindowGrowthBytes.Add(-n)
+		b.grownBytes.Add(-n)
 	}
 }
 
-func (b *MemoryBudget) addUnreadReceivedBytes(n int64) {
+func (b *MemoryBudget) addUnread(n int64) {
 	if b != nil && n != 0 {
 		b.queuedBytes.Add(n)
 	}
@@ -176,8 +176,8 @@ func (b *MemoryBudget) TryReserve(n int64) bool {
 	if b == nil {
 		return true
 	}
-	if b.bytesReservedByCallers.Add(n) > b.MaxReservableBytes() {
-		b.bytesReservedByCallers.Add(-n)
+	if b.reservedBytes.Add(n) > b.MaxReservableBytes() {
+		b.reservedBytes.Add(-n)
 		return false
 	}
 	return true
@@ -191,12 +191,12 @@ func (b *MemoryBudget) MaxReservableBytes() int64 { return b.limit.Load() / 2 }
 // Release frees n bytes that were reserved by [MemoryBudget.TryReserve].
 func (b *MemoryBudget) Release(n int64) {
 	if b != nil && n != 0 {
-		b.bytesReservedByCallers.Add(-n)
+		b.reservedBytes.Add(-n)
 	}
 }
 
 // HeldBytes returns the number of bytes currently reserved by [MemoryBudget.TryReserve].
-func (b *MemoryBudget) HeldBytes() int64 { return b.bytesReservedByCallers.Load() }
+func (b *MemoryBudget) HeldBytes() int64 { return b.reservedBytes.Load() }
 
 // shouldShrinkWindows reports whether received but unread data, across all
 // connections, takes up more than half of the budget's memory limit. HTTP/2

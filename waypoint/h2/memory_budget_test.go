@@ -49,8 +49,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	w := recvWindow{initialSize: 1 << 16, size: 1 << 16}
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
-		w.availableBytes, w.bytesReadInCurrentSample = w.size/2-int64(queued), 0
-		w.throughputSampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
+		w.availableBytes, w.sampleBytes = w.size/2-int64(queued), 0
+		w.sampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}
 	half(1 << 14)
@@ -64,7 +64,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		t.Errorf("window = %d with %d bytes of growth, want half the budget, 512 KiB",
 			w.size, tight.RecvWindowGrowthBytes())
 	}
-	tight.addUnreadReceivedBytes(600 << 10) // more than half the budget is queued
+	tight.addUnread(600 << 10) // more than half the budget is queued
 	for range 20 {
 		half(0)
 	}
@@ -72,7 +72,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		t.Errorf("window = %d with %d bytes of growth, want %v and 0",
 			w.size, tight.RecvWindowGrowthBytes(), lowMemoryWindowSize)
 	}
-	tight.addUnreadReceivedBytes(600 << 10)
+	tight.addUnread(600 << 10)
 	if !tight.isExhausted() {
 		t.Error("isExhausted() = false, want true so that new streams are refused")
 	}
@@ -80,7 +80,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 
 func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	b := NewBudget(1000)
-	b.addUnreadReceivedBytes(1001)
+	b.addUnread(1001)
 	var overloadCalls atomic.Int32
 	server, client := newConnPair(t, Options{
 		Budget: b, ShouldRefuseStream: func() bool { overloadCalls.Add(1); return true },

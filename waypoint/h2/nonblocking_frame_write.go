@@ -29,9 +29,9 @@ type NonBlockingWriter interface {
 type inlineWriteState struct {
 	transport NonBlockingWriter // nil if direct writes are disabled
 
-	queuedHeadersAndDataFrames int // HEADERS and DATA frames in the output buffer
-	consecutiveOneFrameFlushes int // consecutive batches that had one such frame
-	inlineWritesAllowed        int // direct writes permitted before the next batch
+	queuedFrames        int // HEADERS and DATA frames in the output buffer
+	singleFlushes       int // consecutive batches that had one such frame
+	inlineWritesAllowed int // direct writes permitted before the next batch
 
 	// isWriteInProgress is true while a direct write uses the transport. It
 	// stays true if the write fails, so that no later frame is sent.
@@ -57,17 +57,15 @@ const (
 // updateAllowanceOnFlush updates the number of permitted direct writes when the
 // writer goroutine takes a batch of frames.
 func (d *inlineWriteState) updateAllowanceOnFlush() {
-	switch d.queuedHeadersAndDataFrames {
+	switch d.queuedFrames {
 	case 0: // control frames reveal nothing about the load
 		return
 	case 1:
-		d.consecutiveOneFrameFlushes = min(d.consecutiveOneFrameFlushes+1,
-			batchesBeforeDirectWrites+maxDirectWritesPerBatch)
+		d.singleFlushes = min(d.singleFlushes+1, batchesBeforeDirectWrites+maxDirectWritesPerBatch)
 	default:
-		d.consecutiveOneFrameFlushes = 0
+		d.singleFlushes = 0
 	}
-	d.queuedHeadersAndDataFrames, d.inlineWritesAllowed = 0,
-		max(d.consecutiveOneFrameFlushes-batchesBeforeDirectWrites, 0)
+	d.queuedFrames, d.inlineWritesAllowed = 0, max(d.singleFlushes-batchesBeforeDirectWrites, 0)
 }
 
 // canWriteDirectly reports whether a stream that has just appended a frame to
@@ -90,7 +88,7 @@ func (o *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
 	o.buf = nil
 	o.bufferSwapCount++
 	d.inlineWritesAllowed--
-	d.queuedHeadersAndDataFrames, d.isWriteInProgress = 0, true
+	d.queuedFrames, d.isWriteInProgress = 0, true
 	o.mu.Unlock()
 	sent := d.transport.WriteNonBlocking(buf.b)
 	bytesWritten.Add(int64(len(buf.b)))

@@ -17,10 +17,10 @@ type Options struct {
 	// limit.
 	MaxConcurrentStreams uint32
 
-	// MaxStreamsBeforePeerSettings is the stream limit that a client assumes
-	// until the server's SETTINGS arrive. The default is 100, the minimum that
-	// RFC 9113, 6.5.2 recommends for servers.
-	MaxStreamsBeforePeerSettings uint32
+	// InitialMaxStreams is the stream limit that a client assumes until the
+	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
+	// 6.5.2 recommends for servers.
+	InitialMaxStreams uint32
 
 	// InitialWindow is the receive window of a new stream, in bytes. The
 	// default is 64 KiB, which fits most messages and is small enough for
@@ -100,9 +100,9 @@ type Options struct {
 	OnGoAway func(*Conn)
 
 	// OnStreamHandlerIdle, if non-nil, is called when a handler waits for data
-	// and [Conn.ReleaseGoroutinesOfIdleStreams] should therefore be called. It
-	// is called at most once between two calls of that method, from any
-	// goroutine, and must not block.
+	// and [Conn.SuspendIdle] should therefore be called. It is called at most
+	// once between two calls of that method, from any goroutine, and must not
+	// block.
 	OnStreamHandlerIdle func()
 
 	// Logger receives stream errors at debug level and handler panics at error
@@ -112,7 +112,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 100)
-	o.MaxStreamsBeforePeerSettings = cmp.Or(o.MaxStreamsBeforePeerSettings, 100)
+	o.InitialMaxStreams = cmp.Or(o.InitialMaxStreams, 100)
 	o.InitialWindow = cmp.Or(o.InitialWindow, 1<<16)
 	o.MaxWindow = cmp.Or(o.MaxWindow, 4<<20)
 	o.ConnWindow = cmp.Or(o.ConnWindow, 16<<20)
@@ -233,42 +233,42 @@ func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
 func (b *tokenBucket) earn(n int64) { b.bonusTokens = int(min(int64(b.bonusTokens)+n, maxBonusTokens)) }
 
-// controlFrameQuotaPerDataFrame is how many extra control frames, such as
-// WINDOW_UPDATE, the peer may send for each frame of data without hitting the
-// control frame rate limit.
+// quotaPerDataFrame is how many extra control frames, such as WINDOW_UPDATE,
+// the peer may send for each frame of data without hitting the control frame
+// rate limit.
 //
 // A golang.org/x/net client can need 16. It may read a 32 KiB DATA frame, the
 // largest size, in eight reads of 4 KiB. After each read it sends one
 // WINDOW_UPDATE for the stream and one for the connection.
-const controlFrameQuotaPerDataFrame = 20
+const quotaPerDataFrame = 20
 
-// minDataFrameSizeToRaiseQuota protects against a peer that reads a large
-// response one byte at a time (CVE-2019-9511).
+// minQuotaFrameSize protects against a peer that reads a large response one
+// byte at a time (CVE-2019-9511).
 //
 // Each DATA frame sent normally allows the peer to send more control frames. A
 // frame that the peer's flow-control window has cut to less than this size does
 // not. Otherwise each 1-byte WINDOW_UPDATE would trigger a DATA frame that
 // allows further updates, without end.
-const minDataFrameSizeToRaiseQuota = 1 << 10
+const minQuotaFrameSize = 1 << 10
 
 // maxBonusTokens caps the allowance that a peer can accumulate. It permits two
 // WINDOW_UPDATE frames, for the stream and the connection, for every 4 KiB of
 // the largest possible window (2 GiB).
 const maxBonusTokens = 1 << 20
 
-// rateLimitControlFrames counts n control frames against the rate limit. If the
+// limitControlFrames counts n control frames against the rate limit. If the
 // limit is exceeded, it returns a connection error that mentions frameName.
-func (c *Conn) rateLimitControlFrames(n int, frameName string) error {
-	c.controlFrameLimiter.earn(c.writer.dataFramesSent.Swap(0) * controlFrameQuotaPerDataFrame)
+func (c *Conn) limitControlFrames(n int, frameName string) error {
+	c.controlFrameLimiter.earn(c.writer.dataFramesSent.Swap(0) * quotaPerDataFrame)
 	if !c.controlFrameLimiter.take(n) {
 		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")
 	}
 	return nil
 }
 
-// rateLimitStreamReset counts a stream reset that the peer sent or caused. It
-// returns a connection error if the reset rate limit is exceeded.
-func (c *Conn) rateLimitStreamReset() error {
+// limitResets counts a stream reset that the peer sent or caused. It returns a
+// connection error if the reset rate limit is exceeded.
+func (c *Conn) limitResets() error {
 	c.resetLimiter.earn(c.completedStreams.Swap(0))
 	if !c.resetLimiter.take(1) {
 		return newConnError(message.EnhanceYourCalm, "too many streams were reset")

@@ -11,7 +11,7 @@ import (
 // in docs/reference/limits.md.
 func TestOptionDefaults(t *testing.T) {
 	want := Options{
-		MaxConcurrentStreams: 100, MaxStreamsBeforePeerSettings: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib,
+		MaxConcurrentStreams: 100, InitialMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib,
 		ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,
 		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
 		Logger: slog.Default(),

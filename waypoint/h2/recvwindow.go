@@ -14,20 +14,20 @@ type recvWindow struct {
 	size           int64 // limit on bytes sent but not yet read
 	availableBytes int64 // bytes that the peer may still send
 
-	// throughputSampleStartNanos is the start of the current read rate sample,
-	// in nanoseconds since Conn.startTime.
-	throughputSampleStartNanos int64
-	bytesReadInCurrentSample   int64 // credit returned since throughputSampleStartNanos
-	hasPreviousRateSample      bool  // this is not the stream's first sample
+	// sampleStartNanos is the start of the current read rate sample, in
+	// nanoseconds since Conn.startTime.
+	sampleStartNanos      int64
+	sampleBytes           int64 // credit returned since sampleStartNanos
+	hasPreviousRateSample bool  // this is not the stream's first sample
 
-	didReaderDrainBuffer bool // queue ran empty since the last credit
-	noMoreDataExpected   bool // queued data may still be read
+	drained            bool // queue ran empty since the last credit
+	noMoreDataExpected bool // queued data may still be read
 }
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
 		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
-		throughputSampleStartNanos: int64(time.Since(c.startTime)),
+		sampleStartNanos: int64(time.Since(c.startTime)),
 	}
 }
 
@@ -62,15 +62,15 @@ const maxBytesBeforeWindowUpdate = 256 << 10
 // reaches half the window or maxBytesBeforeWindowUpdate. queued is the number
 // of bytes that remain in the receive queue.
 func (w *recvWindow) nextWindowUpdateIncrement(queued int, c *Conn) uint32 {
-	w.didReaderDrainBuffer = w.didReaderDrainBuffer || queued == 0
+	w.drained = w.drained || queued == 0
 	if w.size-w.availableBytes-int64(queued) < min(w.size/2, maxBytesBeforeWindowUpdate) {
 		return 0
 	}
 	w.autotune(queued, c)
-	return w.replenishAndReturnIncrement(queued)
+	return w.replenish(queued)
 }
 
-func (w *recvWindow) replenishAndReturnIncrement(queued int) uint32 {
+func (w *recvWindow) replenish(queued int) uint32 {
 	credit := w.size - w.availableBytes - int64(queued)
 	if credit <= 0 {
 		return 0 // the window has shrunk; withhold credit
@@ -82,13 +82,13 @@ func (w *recvWindow) replenishAndReturnIncrement(queued int) uint32 {
 // autotune grows the window to match the bandwidth-delay product, or shrinks it
 // if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
-	w.bytesReadInCurrentSample += w.size - w.availableBytes - int64(queued)
-	emptied := w.didReaderDrainBuffer
-	w.didReaderDrainBuffer = false
+	w.sampleBytes += w.size - w.availableBytes - int64(queued)
+	emptied := w.drained
+	w.drained = false
 	if c.opts.Budget.shouldShrinkWindows() {
 		if smaller := max(w.size/2, min(w.initialSize, lowMemoryWindowSize)); smaller < w.size {
-			c.opts.Budget.releaseWindowGrowth(windowGrowthBeyondInitialSize(w.size,
-				w.initialSize) - windowGrowthBeyondInitialSize(smaller, w.initialSize))
+			c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size,
+				w.initialSize) - windowGrowth(smaller, w.initialSize))
 			w.size = smaller
 		}
 		return
@@ -107,8 +107,8 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	want = min(want, int64(c.opts.MaxWindow))
 	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
-			c.opts.Budget.reserveWindowGrowth(windowGrowthBeyondInitialSize(larger,
-				w.initialSize)-windowGrowthBeyondInitialSize(w.size, w.initialSize)) {
+			c.opts.Budget.reserveWindowGrowth(windowGrowth(larger,
+				w.initialSize)-windowGrowth(w.size, w.initialSize)) {
 			w.size = larger
 			return
 		}
@@ -126,11 +126,11 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 //     queue. Data in a long queue drops out of the CPU cache, which makes every
 //     later copy three times slower.
 func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64) {
-	if w.bytesReadInCurrentSample < w.size/2 {
+	if w.sampleBytes < w.size/2 {
 		return 0
 	}
-	fast := w.hasPreviousRateSample && now-w.throughputSampleStartNanos < rtt
-	w.throughputSampleStartNanos, w.bytesReadInCurrentSample, w.hasPreviousRateSample = now, 0, true
+	fast := w.hasPreviousRateSample && now-w.sampleStartNanos < rtt
+	w.sampleStartNanos, w.sampleBytes, w.hasPreviousRateSample = now, 0, true
 	if !fast || int64(queued) >= w.size/8 {
 		return 0
 	}
@@ -149,10 +149,10 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 // On such connections, data arrives in bursts and some is always queued. A
 // reader therefore counts as too slow only if it never empties the queue.
 func (w *recvWindow) computeTargetSizeFromBDP(now, rtt int64) (want int64) {
-	elapsed := max(now-w.throughputSampleStartNanos, rtt)
-	want = min(int64(8*float64(w.bytesReadInCurrentSample)*float64(rtt)/float64(elapsed)), 4*w.size)
-	if now-w.throughputSampleStartNanos >= rtt {
-		w.throughputSampleStartNanos, w.bytesReadInCurrentSample = now, 0
+	elapsed := max(now-w.sampleStartNanos, rtt)
+	want = min(int64(8*float64(w.sampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
+	if now-w.sampleStartNanos >= rtt {
+		w.sampleStartNanos, w.sampleBytes = now, 0
 	}
 	return want
 }
@@ -161,11 +161,11 @@ func (w *recvWindow) computeTargetSizeFromBDP(now, rtt int64) (want int64) {
 // when the stream ends. It returns the bytes by which the window had grown to
 // the shared memory limit ([MemoryBudget]).
 func (w *recvWindow) releaseReservedMemory(c *Conn) {
-	c.opts.Budget.releaseWindowGrowth(windowGrowthBeyondInitialSize(w.size, w.initialSize))
+	c.opts.Budget.releaseWindowGrowth(windowGrowth(w.size, w.initialSize))
 	w.size, w.noMoreDataExpected = min(w.size, w.initialSize), true
 }
 
-func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-base, 0) }
+func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 
 // Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
 // lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
@@ -180,45 +180,44 @@ func windowGrowthBeyondInitialSize(size, base int64) int64 { return max(size-bas
 // connection has announced to its peer. It is guarded by the lock of the
 // connection's [frameWriter].
 type initialWindowSetting struct {
-	size                  int64 // value in the last SETTINGS sent
-	isAwaitingSettingsAck bool  // the peer has not acknowledged size
-	deltaFromPreviousSize int64
-	// firstStreamIDWithNewSize is, on a client, the ID of the first stream
-	// opened with the new size. Streams with lower IDs started with the
-	// previous size.
-	firstStreamIDWithNewSize uint32
+	size    int64 // value in the last SETTINGS sent
+	unacked bool  // the peer has not acknowledged size
+	delta   int64
+	// firstStreamID is, on a client, the ID of the first stream opened with the
+	// new size. Streams with lower IDs started with the previous size.
+	firstStreamID uint32
 }
 
-// wasStreamOpenedBeforeChange reports whether an unacknowledged change of
+// hasOldSize reports whether an unacknowledged change of
 // SETTINGS_INITIAL_WINDOW_SIZE must be applied to the stream with the given ID.
 // That is the case if the stream was opened with the old window size.
-func (f *initialWindowSetting) wasStreamOpenedBeforeChange(c *Conn, id uint32) bool {
-	return !c.isClient || id < f.firstStreamIDWithNewSize
+func (f *initialWindowSetting) hasOldSize(c *Conn, id uint32) bool {
+	return !c.isClient || id < f.firstStreamID
 }
 
 // minInitialWindow is the smallest initial stream window, in bytes. It fits the
 // headers and a small body.
 const minInitialWindow = 2 << 10
 
-// announceInitialWindow queues a SETTINGS frame with a new initial stream
-// window if the [MemoryBudget] requires one. It does nothing while the peer has
-// not acknowledged an earlier change. The caller must hold the lock of the
+// announceWindow queues a SETTINGS frame with a new initial stream window if
+// the [MemoryBudget] requires one. It does nothing while the peer has not
+// acknowledged an earlier change. The caller must hold the lock of the
 // connection's [frameWriter].
-func (c *Conn) announceInitialWindow() {
+func (c *Conn) announceWindow() {
 	o := &c.writer
-	f := &o.announcedInitialWindow
+	f := &o.announcedWindow
 	size := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
-	if size == f.size || f.isAwaitingSettingsAck || o.err != nil || o.closing {
+	if size == f.size || f.unacked || o.err != nil || o.closing {
 		return
 	}
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
 	*f = initialWindowSetting{
-		size: size, isAwaitingSettingsAck: true, deltaFromPreviousSize: size - f.size, firstStreamIDWithNewSize: below,
+		size: size, unacked: true, delta: size - f.size, firstStreamID: below,
 	}
-	b := o.getOrAllocateOutputBuffer()
-	b.b = appendSettings(b.b, settingsFrameEntry{settingInitialWindowSize, uint32(size)})
+	b := o.ensureBuffer()
+	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
 	o.wakeWriter()
 }
 
@@ -230,8 +229,8 @@ func (c *Conn) announceInitialWindow() {
 func (c *Conn) unackedInitialWindowDelta(s *Stream) int64 {
 	c.writer.mu.Lock()
 	defer c.writer.mu.Unlock()
-	if f := &c.writer.announcedInitialWindow; f.isAwaitingSettingsAck && f.wasStreamOpenedBeforeChange(c, s.id) {
-		return f.deltaFromPreviousSize
+	if f := &c.writer.announcedWindow; f.unacked && f.hasOldSize(c, s.id) {
+		return f.delta
 	}
 	return 0
 }
@@ -240,17 +239,17 @@ func (c *Conn) unackedInitialWindowDelta(s *Stream) int64 {
 // window that the peer has just acknowledged. It runs on the reader goroutine.
 func (c *Conn) applyAckedWindow() {
 	c.writer.mu.Lock()
-	f := c.writer.announcedInitialWindow
-	c.writer.announcedInitialWindow.isAwaitingSettingsAck = false
+	f := c.writer.announcedWindow
+	c.writer.announcedWindow.unacked = false
 	c.writer.mu.Unlock()
-	if !f.isAwaitingSettingsAck || f.deltaFromPreviousSize == 0 {
+	if !f.unacked || f.delta == 0 {
 		return
 	}
-	c.reader.ackedInitialWindowSize += f.deltaFromPreviousSize
+	c.reader.ackedWindow += f.delta
 	c.mu.Lock()
 	list := make([]*Stream, 0, len(c.streams))
 	for id, s := range c.streams {
-		if f.wasStreamOpenedBeforeChange(c, id) {
+		if f.hasOldSize(c, id) {
 			list = append(list, s)
 		}
 	}
@@ -260,13 +259,13 @@ func (c *Conn) applyAckedWindow() {
 		credit := uint32(0)
 		v.mu.Lock()
 		w := &v.window
-		w.initialSize += f.deltaFromPreviousSize
+		w.initialSize += f.delta
 		w.maxInitialSize = max(w.maxInitialSize, w.initialSize)
-		w.availableBytes += f.deltaFromPreviousSize
-		w.size = max(w.size+f.deltaFromPreviousSize, min(w.initialSize, minInitialWindow))
+		w.availableBytes += f.delta
+		w.size = max(w.size+f.delta, min(w.initialSize, minInitialWindow))
 		if !v.endStream && v.err == nil && w.size-w.availableBytes-int64(v.bodyQueue.queuedBytes) >= w.size/2 {
 			// If the queue is empty, no later read would return this credit.
-			credit = w.replenishAndReturnIncrement(v.bodyQueue.queuedBytes)
+			credit = w.replenish(v.bodyQueue.queuedBytes)
 		}
 		v.mu.Unlock()
 		if credit > 0 {

@@ -35,15 +35,15 @@ var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 // An rttEstimator holds the round-trip time measurements of a connection. All
 // times are in nanoseconds, and zero means unknown.
 type rttEstimator struct {
-	minRTTNanos            atomic.Int64
-	recentProbeRTTNanos    [3]atomic.Int64 // RTTs of the latest PING probes
-	nextRTTSampleIndex     int             // used only by the reader goroutine
-	probeSentAt            atomic.Int64    // relative to Conn.startTime
-	probePending           atomic.Bool     // a probe awaits its acknowledgment
-	noDataSinceLastPingAck atomic.Bool     // no DATA since the last probe's ack
+	minRTTNanos         atomic.Int64
+	recentProbeRTTNanos [3]atomic.Int64 // RTTs of the latest PING probes
+	nextRTTSampleIndex  int             // used only by the reader goroutine
+	probeSentAt         atomic.Int64    // relative to Conn.startTime
+	probePending        atomic.Bool     // a probe awaits its acknowledgment
+	idleSinceAck        atomic.Bool     // no DATA since the last probe's ack
 
-	transportRTT          atomic.Int64
-	nextSocketRTTPollTime atomic.Int64 // relative to Conn.startTime
+	transportRTT atomic.Int64
+	nextPoll     atomic.Int64 // relative to Conn.startTime
 }
 
 // recordSample records an RTT sample. Only the shortest sample is kept, because
@@ -54,11 +54,11 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 	}
 }
 
-// raiseRTTIfPingsAreSlower returns an updated round-trip time if the network
-// has become slower. If even the fastest of the recent PINGs took much longer
-// than knownRTT, the result is that PING's round-trip time. Otherwise the
-// result is knownRTT.
-func (p *rttEstimator) raiseRTTIfPingsAreSlower(knownRTT time.Duration) time.Duration {
+// raiseToPingRTT returns an updated round-trip time if the network has become
+// slower. If even the fastest of the recent PINGs took much longer than
+// knownRTT, the result is that PING's round-trip time. Otherwise the result is
+// knownRTT.
+func (p *rttEstimator) raiseToPingRTT(knownRTT time.Duration) time.Duration {
 	least := time.Duration(p.recentProbeRTTNanos[0].Load())
 	for i := range p.recentProbeRTTNanos {
 		least = min(least, time.Duration(p.recentProbeRTTNanos[i].Load()))
@@ -85,11 +85,11 @@ type RTTReporter interface {
 // network hop. now is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
-	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextSocketRTTPollTime.Load() {
-		p.nextSocketRTTPollTime.Store(now + int64(transportRTTQueryInterval))
+	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextPoll.Load() {
+		p.nextPoll.Store(now + int64(transportRTTQueryInterval))
 		p.transportRTT.Store(int64(t.RoundTripTime()))
 	}
-	return p.raiseRTTIfPingsAreSlower(max(c.RTT(), time.Duration(p.transportRTT.Load())))
+	return p.raiseToPingRTT(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
 
 // maybeProbeRTT sends a PING to measure the round-trip time if a measurement is
@@ -103,7 +103,7 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 func (c *Conn) maybeProbeRTT() {
 	p, now := &c.rttStats, int64(time.Since(c.startTime))
 	sent := p.probeSentAt.Load()
-	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.noDataSinceLastPingAck.Load() ||
+	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.idleSinceAck.Load() ||
 		!p.probeSentAt.CompareAndSwap(sent, now) {
 		return
 	}
@@ -114,8 +114,8 @@ func (c *Conn) maybeProbeRTT() {
 // allowNextPingAfterData records that a DATA frame arrived, which allows
 // maybeProbeRTT to send the next PING.
 func (p *rttEstimator) allowNextPingAfterData() {
-	if p.noDataSinceLastPingAck.Load() {
-		p.noDataSinceLastPingAck.Store(false)
+	if p.idleSinceAck.Load() {
+		p.idleSinceAck.Store(false)
 	}
 }
 
@@ -126,7 +126,7 @@ func (p *rttEstimator) recordRTTFromPingAck(c *Conn) {
 		return
 	}
 	// Set this flag first, or maybeProbeRTT could see neither flag set.
-	p.noDataSinceLastPingAck.Store(true)
+	p.idleSinceAck.Store(true)
 	p.probePending.Store(false)
 	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
 	p.recordSample(rtt)

@@ -134,7 +134,7 @@ func (sc *scriptRunner) serve() { sc.appendOutputLinef(0, "= Serve: %s", formatE
 func (sc *scriptRunner) applyOption(o *Options, word string) {
 	name, value, _ := strings.Cut(word, "=")
 	sizes := map[string]*uint32{
-		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.MaxStreamsBeforePeerSettings, "window": &o.InitialWindow,
+		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.InitialMaxStreams, "window": &o.InitialWindow,
 		"max-window":  &o.MaxWindow,
 		"conn-window": &o.ConnWindow, "frame": &o.MaxFrameSize, "list": &o.MaxHeaderListSize,
 		"max-streams": &o.MaxLifetimeStreams,

@@ -64,7 +64,7 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "rtt":
 		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
 	case "scan-idle":
-		suspended, _ := c.ReleaseGoroutinesOfIdleStreams()
+		suspended, _ := c.SuspendIdle()
 		return suspended
 	case "at-work":
 		n, stalled := c.CountStreamsForLoadShedding()
@@ -75,7 +75,7 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 		sc.budget.AdjustInitialWindowForLoad(int64(sc.parseInt(arg)))
 	case "others-queue":
 		n := int64(sc.parseInt(arg))
-		sc.budget.addUnreadReceivedBytes(n - sc.memoryUsedByOtherConns)
+		sc.budget.addUnread(n - sc.memoryUsedByOtherConns)
 		sc.memoryUsedByOtherConns = n
 	case "next-number":
 		c.mu.Lock()
@@ -86,7 +86,7 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 		c.closedStreams = closedStreamHistory{}
 		c.mu.Unlock()
 	case "refused-early":
-		c.reader.streamsRefusedBeforeSettingsAck = sc.parseInt(arg)
+		c.reader.earlyRefusals = sc.parseInt(arg)
 	case "read-buffer":
 		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { result = w.lastReadSize })
 	case "pieces":
@@ -168,7 +168,7 @@ func (u *streamDriver) runCommands() {
 			panic("as asked")
 		}
 		u.shouldBlockWhenSuspending = order == "suspend-slowly"
-		if (tunnel{u.stream}).WaitReadableOrReleaseGoroutine(u) {
+		if (tunnel{u.stream}).WaitOrSuspend(u) {
 			u.runner.appendOutputLinef(u.id, "= %d is suspended", u.id)
 			return
 		}

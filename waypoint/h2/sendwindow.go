@@ -14,7 +14,7 @@ package h2
 // been read, so a tunnel with small responses gets no credit for thousands of
 // requests. Such a tunnel is distinguished from a stalled one by the data that
 // its client sends, because a client that sends another request has read the
-// previous response. See updateEstimateOfBytesPeerRead.
+// previous response. See estimatePeerRead.
 
 // A perStreamSendLimits stops streams whose receivers are not reading from
 // using up the connection's HTTP/2 send window. The less of that window
@@ -28,8 +28,8 @@ package h2
 //     half of its own window while other streams are busy.
 //   - Above fairShareThreshold (1/6): a stream may have only as many bytes in
 //     flight as would remain above this threshold.
-//   - Above mediumQuotaThreshold (1/32): mediumStreamQuota bytes per stream.
-//   - Above smallQuotaThreshold (1/4 of mediumQuotaThreshold): smallStreamQuota
+//   - Above mediumThreshold (1/32): mediumStreamQuota bytes per stream.
+//   - Above smallQuotaThreshold (1/4 of mediumThreshold): smallStreamQuota
 //     bytes per stream.
 //   - Otherwise: also smallStreamQuota bytes, but bytes that the peer has
 //     probably read are no longer exempt.
@@ -38,14 +38,14 @@ package h2
 // Any number of stalled streams leave enough for small messages.
 type perStreamSendLimits struct {
 	// Largest connection window seen.
-	largestConnWindowSeen                                                           int64
-	reserveThreshold, fairShareThreshold, mediumQuotaThreshold, smallQuotaThreshold int64
-	mediumStreamQuota, smallStreamQuota                                             int64
-	// largestWindowUpdateIncrement is the largest credit that any stream has
-	// received in one WINDOW_UPDATE. The peer may have read this much without
-	// returning credit yet.
-	largestWindowUpdateIncrement int64
-	numStreamsAtLimit            int // streams that have used up their share
+	maxConnWindow                                                              int64
+	reserveThreshold, fairShareThreshold, mediumThreshold, smallQuotaThreshold int64
+	mediumStreamQuota, smallStreamQuota                                        int64
+	// maxIncrement is the largest credit that any stream has received in one
+	// WINDOW_UPDATE. The peer may have read this much without returning credit
+	// yet.
+	maxIncrement      int64
+	numStreamsAtLimit int // streams that have used up their share
 }
 
 // smallConnWindowThresholdBytes is the size below which a peer's HTTP/2
@@ -59,9 +59,9 @@ const (
 	minMediumQuotaThreshold = 256 << 10 // for the usual limit of 100 streams
 )
 
-// updateIfConnWindowGrew recomputes the limits on how much of the connection's
-// send window each stream may use. window is the current connection window. The
-// method does nothing unless that window is the largest seen so far.
+// update recomputes the limits on how much of the connection's send window each
+// stream may use. window is the current connection window. The method does
+// nothing unless that window is the largest seen so far.
 //
 // One stream alone may use slightly more than half of the window. With less, it
 // could stall, because receivers send a connection WINDOW_UPDATE only after
@@ -71,46 +71,46 @@ const (
 // If the window is small, one stream may use seven eighths of it. The gRPC
 // clients for Go, Java and C++ start with 64 KiB, and enlarge the window only
 // when two thirds of it are used in one round trip.
-func (h *perStreamSendLimits) updateIfConnWindowGrew(window int64) {
-	if window <= h.largestConnWindowSeen {
+func (h *perStreamSendLimits) update(window int64) {
+	if window <= h.maxConnWindow {
 		return
 	}
-	h.largestConnWindowSeen, h.reserveThreshold = window, window/2-minSmallStreamQuota
+	h.maxConnWindow, h.reserveThreshold = window, window/2-minSmallStreamQuota
 	if window < smallConnWindowThresholdBytes {
 		h.reserveThreshold = window / 8
 	}
-	h.mediumQuotaThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
-	h.fairShareThreshold = max(window/6, h.mediumQuotaThreshold)
-	h.smallQuotaThreshold = h.mediumQuotaThreshold / 4
+	h.mediumThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
+	h.fairShareThreshold = max(window/6, h.mediumThreshold)
+	h.smallQuotaThreshold = h.mediumThreshold / 4
 	h.mediumStreamQuota = window / 64
-	h.smallStreamQuota = max(h.mediumQuotaThreshold/100, minSmallStreamQuota)
+	h.smallStreamQuota = max(h.mediumThreshold/100, minSmallStreamQuota)
 }
 
-// availableShareOfConnWindow returns the number of bytes of the connection's
-// send window that s may use now. A result of zero or less means that s must
-// wait. The caller must hold s.conn.writer.mu.
-func (s *Stream) availableShareOfConnWindow() int64 {
+// windowShare returns the number of bytes of the connection's send window that
+// s may use now. A result of zero or less means that s must wait. The caller
+// must hold s.conn.writer.mu.
+func (s *Stream) windowShare() int64 {
 	w, h, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
-	sent := w.largestSendWindowSeen - w.window // sent but not yet credited
+	sent := w.maxWindow - w.window // sent but not yet credited
 	limit := left
-	if others := h.largestConnWindowSeen - left - sent; !w.windowUpdateReceived && others > h.largestConnWindowSeen/8 {
-		limit = w.largestSendWindowSeen/2 + minSmallStreamQuota - sent
+	if others := h.maxConnWindow - left - sent; !w.windowUpdateReceived && others > h.maxConnWindow/8 {
+		limit = w.maxWindow/2 + minSmallStreamQuota - sent
 	}
 	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
 		return free // enough for a full frame
 	}
-	inFlight := sent - w.bytesAssumedReadByPeer
+	inFlight := sent - w.peerReadBytes
 	return max(
 		min(left-h.reserveThreshold, limit),
 		min(left-h.fairShareThreshold-inFlight, limit),
-		min(left-h.mediumQuotaThreshold, h.mediumStreamQuota-inFlight),
+		min(left-h.mediumThreshold, h.mediumStreamQuota-inFlight),
 		min(left-h.smallQuotaThreshold, h.smallStreamQuota-inFlight),
 		min(left, h.smallStreamQuota-sent))
 }
 
-// updateEstimateOfBytesPeerRead updates the stream's estimate of how many sent
-// bytes the peer has already read but not yet acknowledged with WINDOW_UPDATE.
-// It is called before each write. The caller must hold s.conn.writer.mu.
+// estimatePeerRead updates the stream's estimate of how many sent bytes the
+// peer has already read but not yet acknowledged with WINDOW_UPDATE. It is
+// called before each write. The caller must hold s.conn.writer.mu.
 //
 // The estimate assumes request-response traffic inside the stream: a peer that
 // sends a new request has read the earlier responses. The latest response is
@@ -119,22 +119,22 @@ func (s *Stream) availableShareOfConnWindow() int64 {
 // A peer could also send requests without ever reading. The estimate is
 // therefore capped at the amount that a normal peer reads before it sends a
 // WINDOW_UPDATE.
-func (s *Stream) updateEstimateOfBytesPeerRead() {
+func (s *Stream) estimatePeerRead() {
 	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	frames := s.dataFramesReceived.Load()
-	if frames == w.framesReceivedAtStartOfReply {
+	if frames == w.framesAtReply {
 		return
 	}
-	w.framesReceivedAtStartOfReply = frames
-	w.bytesAssumedReadByPeer = max(w.bytesAssumedReadByPeer,
-		min(w.unackedBytesAtStartOfReply,
-			max(w.largestSendWindowSeen/3, min(h.largestWindowUpdateIncrement, w.largestSendWindowSeen/2))))
-	w.unackedBytesAtStartOfReply = w.largestSendWindowSeen - w.window
+	w.framesAtReply = frames
+	w.peerReadBytes = max(w.peerReadBytes,
+		min(w.unackedAtReply,
+			max(w.maxWindow/3, min(h.maxIncrement, w.maxWindow/2))))
+	w.unackedAtReply = w.maxWindow - w.window
 }
 
 // initWindow sets the stream's initial send window.
 func (w *streamSendState) initWindow(window int64) {
-	w.window, w.largestSendWindowSeen = window, window
+	w.window, w.maxWindow = window, window
 }
 
 // increaseSendWindow adds n bytes from the peer's WINDOW_UPDATE to the stream's
@@ -142,19 +142,18 @@ func (w *streamSendState) initWindow(window int64) {
 func (s *Stream) increaseSendWindow(n int64) {
 	w, h := &s.send, &s.conn.writer.sendWindowFairness
 	w.window += n
-	w.largestSendWindowSeen = max(w.largestSendWindowSeen, w.window)
+	w.maxWindow = max(w.maxWindow, w.window)
 	w.windowUpdateReceived = true
-	w.unackedBytesAtStartOfReply, w.bytesAssumedReadByPeer = max(w.unackedBytesAtStartOfReply-n, 0),
-		max(w.bytesAssumedReadByPeer-n, 0)
-	h.largestWindowUpdateIncrement = max(h.largestWindowUpdateIncrement, n)
+	w.unackedAtReply, w.peerReadBytes = max(w.unackedAtReply-n, 0), max(w.peerReadBytes-n, 0)
+	h.maxIncrement = max(h.maxIncrement, n)
 	w.sendWindowCond.Signal()
 }
 
-// waitForFairShareOfConnWindow blocks until a WINDOW_UPDATE arrives for the
-// stream s or its connection. It is called when s has as much data in flight as
-// one stream may take from the connection's send window. The caller must hold
+// waitForShare blocks until a WINDOW_UPDATE arrives for the stream s or its
+// connection. It is called when s has as much data in flight as one stream may
+// take from the connection's send window. The caller must hold
 // s.conn.writer.mu.
-func (s *Stream) waitForFairShareOfConnWindow() {
+func (s *Stream) waitForShare() {
 	o := &s.conn.writer
 	o.wakeNextWaiter()
 	o.sendWindowFairness.numStreamsAtLimit++
@@ -162,10 +161,9 @@ func (s *Stream) waitForFairShareOfConnWindow() {
 	o.sendWindowFairness.numStreamsAtLimit--
 }
 
-// wakeStreamsWaitingForFairShare wakes the streams blocked in
-// waitForFairShareOfConnWindow after the connection's send window has
-// increased. The caller must hold c.writer.mu.
-func (c *Conn) wakeStreamsWaitingForFairShare() {
+// wakeShareWaiters wakes the streams blocked in waitForShare after the
+// connection's send window has increased. The caller must hold c.writer.mu.
+func (c *Conn) wakeShareWaiters() {
 	if c.writer.sendWindowFairness.numStreamsAtLimit == 0 {
 		return
 	}

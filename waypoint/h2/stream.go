@@ -75,21 +75,21 @@ type streamReceiveState struct {
 	handlerSuspension  idleHandlerState
 	isHandlerSuspended atomic.Bool // resumeHandler is set
 
-	headersHaveEndStream   bool
-	responseStarted        bool // client only; headers have arrived
-	endStream              bool // received; data may still be queued
-	readClosed             bool // the local side has stopped reading
-	isClosedForReadingOnly bool // readClosed, but Close was not called
+	headersOnly     bool
+	responseStarted bool // client only; headers have arrived
+	endStream       bool // received; data may still be queued
+	readClosed      bool // the local side has stopped reading
+	readShutdown    bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
-	handlerNotStarted      bool // server only; handler not started yet
-	queuedForWakeup        bool // listed in reader.streamsToWake
-	finalHeadersSeen       bool // non-1xx headers have arrived
-	isTunnel               bool // only DATA frames are allowed
-	responseMustHaveNoBody bool // a 204, a 304 or a response to HEAD
-	zeroCopyReadBuffer     *chunk
-	contentLength          int64 // -1 if unknown
-	bodyBytes              int64 // received so far
+	handlerNotStarted  bool // server only; handler not started yet
+	queuedForWakeup    bool // listed in reader.streamsToWake
+	finalHeadersSeen   bool // non-1xx headers have arrived
+	isTunnel           bool // only DATA frames are allowed
+	bodyForbidden      bool // a 204, a 304 or a response to HEAD
+	zeroCopyReadBuffer *chunk
+	contentLength      int64 // -1 if unknown
+	bodyBytes          int64 // received so far
 }
 
 type queuedHeaderBlock struct {
@@ -101,34 +101,33 @@ type queuedHeaderBlock struct {
 // Conn.writer.mu.
 type streamSendState struct {
 	window int64
-	// largestSendWindowSeen is the largest send window so far.
-	// largestSendWindowSeen - window is the number of bytes that have been sent
-	// but not yet credited.
-	largestSendWindowSeen int64
-	// bytesAssumedReadByPeer is the number of uncredited bytes that the peer is
-	// assumed to have read. See updateEstimateOfBytesPeerRead.
-	bytesAssumedReadByPeer int64
-	// unackedBytesAtStartOfReply is the number of uncredited bytes that had
-	// been sent when the latest reply to the peer began.
-	unackedBytesAtStartOfReply int64
-	// framesReceivedAtStartOfReply is the value of Stream.dataFramesReceived
-	// when the latest reply began.
-	framesReceivedAtStartOfReply uint32
-	windowUpdateReceived         bool
+	// maxWindow is the largest send window so far. maxWindow - window is the
+	// number of bytes that have been sent but not yet credited.
+	maxWindow int64
+	// peerReadBytes is the number of uncredited bytes that the peer is assumed
+	// to have read. See estimatePeerRead.
+	peerReadBytes int64
+	// unackedAtReply is the number of uncredited bytes that had been sent when
+	// the latest reply to the peer began.
+	unackedAtReply int64
+	// framesAtReply is the value of Stream.dataFramesReceived when the latest
+	// reply began.
+	framesAtReply        uint32
+	windowUpdateReceived bool
 
-	headersSent           bool // excludes 1xx responses
-	sentData              bool // at least one byte of the body was written
-	endStreamSent         bool
-	waitingForBufferSpace bool // on dataWritableCond or headersWritableCond
-	writeBlockedOnPeer    bool // a write waits for the peer to read
-	hasQueuedAnyFrame     bool
-	// lastFrameOffsetInWriteBuffer is the offset of the stream's last frame in
-	// conn.writer.buf. It is valid only if lastFrameBufferGeneration equals
+	headersSent        bool // excludes 1xx responses
+	sentData           bool // at least one byte of the body was written
+	endStreamSent      bool
+	waitingForBuffer   bool // on dataWritableCond or headersWritableCond
+	writeBlockedOnPeer bool // a write waits for the peer to read
+	hasQueuedAnyFrame  bool
+	// lastFrameOffset is the offset of the stream's last frame in
+	// conn.writer.buf. It is valid only if lastFrameGeneration equals
 	// conn.writer.bufferSwapCount.
-	lastFrameOffsetInWriteBuffer int32
-	lastFrameBufferGeneration    uint64
+	lastFrameOffset     int32
+	lastFrameGeneration uint64
 	// Last frame seen by CountStreamsForLoadShedding.
-	writePositionAtLastCheck outputFrameLocation
+	checkedPosition outputFrameLocation
 
 	sendWindowCond sync.Cond // signals new send credit
 	err            *message.ResetError
@@ -176,10 +175,10 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		}
 		r.readCond.Wait()
 	}
-	head, end := r.nextUnreadHeaders, r.headersHaveEndStream
-	r.nextUnreadHeaders, r.headersHaveEndStream = nil, false
+	head, end := r.nextUnreadHeaders, r.headersOnly
+	r.nextUnreadHeaders, r.headersOnly = nil, false
 	if len(r.queuedHeads) > 0 {
-		r.nextUnreadHeaders, r.headersHaveEndStream = r.queuedHeads[0].headers, r.queuedHeads[0].endStream
+		r.nextUnreadHeaders, r.headersOnly = r.queuedHeads[0].headers, r.queuedHeads[0].endStream
 		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h
@@ -204,21 +203,21 @@ func (s *Stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n := r.bodyQueue.pop(p)
-	s.replenishWindowAndUnlock(n)
+	s.replenishAndUnlock(n)
 	return n, nil
 }
 
-// replenishWindowAndUnlock records that n bytes were read from the stream, and
-// sends a WINDOW_UPDATE if enough bytes have been read since the last one. The
-// caller must hold s.recv.mu, which this method unlocks.
-func (s *Stream) replenishWindowAndUnlock(n int) {
+// replenishAndUnlock records that n bytes were read from the stream, and sends
+// a WINDOW_UPDATE if enough bytes have been read since the last one. The caller
+// must hold s.recv.mu, which this method unlocks.
+func (s *Stream) replenishAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
 	if !r.endStream && r.err == nil {
 		credit = r.window.nextWindowUpdateIncrement(r.bodyQueue.queuedBytes, s.conn)
 	}
 	r.mu.Unlock()
-	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(n))
+	s.conn.opts.Budget.addUnread(-int64(n))
 	if credit > 0 {
 		s.conn.sendWindowUpdate(s.id, credit)
 		s.conn.maybeProbeRTT()
@@ -238,7 +237,7 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 		r.mu.Unlock()
 		return nil, nil //nolint:nilnil // specified by message.ZeroCopyReader
 	}
-	s.replenishWindowAndUnlock(b.len())
+	s.replenishAndUnlock(b.len())
 	return b, nil
 }
 
@@ -332,18 +331,18 @@ func (s *Stream) waitWritable(data bool) error {
 			// The buffer will never drain.
 			return notSentError(errClosedBeforeSend)
 		case !data && !o.hasBufferSpace():
-			w.waitingForBufferSpace = true
+			w.waitingForBuffer = true
 			// Do not use dataWritableCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
 			o.headersWritableCond.Wait()
-			w.waitingForBufferSpace = false
+			w.waitingForBuffer = false
 		case data && (!o.hasBufferSpace() || o.connSendWindow <= 0):
-			w.waitingForBufferSpace, w.writeBlockedOnPeer = true, true
+			w.waitingForBuffer, w.writeBlockedOnPeer = true, true
 			o.waitForSendCapacity()
-			w.waitingForBufferSpace, w.writeBlockedOnPeer = false, false
-		case data && s.availableShareOfConnWindow() <= 0:
+			w.waitingForBuffer, w.writeBlockedOnPeer = false, false
+		case data && s.windowShare() <= 0:
 			w.writeBlockedOnPeer = true
-			s.waitForFairShareOfConnWindow()
+			s.waitForShare()
 			w.writeBlockedOnPeer = false
 		default:
 			return nil
@@ -377,21 +376,20 @@ func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.updateEstimateOfBytesPeerRead()
-	s.conn.announceInitialWindow()
+	s.estimatePeerRead()
+	s.conn.announceWindow()
 	for left := p.len(); left > 0; {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.availableShareOfConnWindow(),
-			int64(min(o.peerMaxFrameSize, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.windowShare(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
 		s.send.sentData = s.send.sentData || k > 0
 		o.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minDataFrameSizeToRaiseQuota {
+		if left -= int(k); left == 0 || k >= minQuotaFrameSize {
 			o.dataFramesSent.Add(1)
 		}
 		if left == 0 && o.canWriteDirectly() {
@@ -431,23 +429,23 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.writer
 	k, ok := b.(*chunk)
-	if !ok || o.vectoredWriteTransport == nil || k.len() < minZeroCopyBytes {
+	if !ok || o.vectored == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	defer o.wakeNextWaiter()
-	s.updateEstimateOfBytesPeerRead()
-	s.conn.announceInitialWindow()
+	s.estimatePeerRead()
+	s.conn.announceWindow()
 	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.availableShareOfConnWindow() || n > int64(o.peerMaxFrameSize) {
+	if n > s.send.window || n > s.windowShare() || n > int64(o.peerMaxFrameSize) {
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
-	putFrameLength(h.b[s.send.lastFrameOffsetInWriteBuffer:], int(n))
+	putFrameLength(h.b[s.send.lastFrameOffset:], int(n))
 	h.b = append(h.b, before...)
 	o.queueZeroCopyChunk(k)
 	h.b = append(h.b, after...)
@@ -468,11 +466,10 @@ const typicalHeaderBlockSize = 512
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
 	o, w := &s.conn.writer, &s.send
 	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
-	b := o.getOrAllocateOutputBuffer()
-	w.lastFrameOffsetInWriteBuffer, w.lastFrameBufferGeneration, w.hasQueuedAnyFrame = int32(len(b.b)),
-		o.bufferSwapCount, true
+	b := o.ensureBuffer()
+	w.lastFrameOffset, w.lastFrameGeneration, w.hasQueuedAnyFrame = int32(len(b.b)), o.bufferSwapCount, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
-	o.inlineWrites.queuedHeadersAndDataFrames++
+	o.inlineWrites.queuedFrames++
 	return b
 }
 
@@ -515,9 +512,9 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	if err := s.waitWritable(false); err != nil {
 		return false, err
 	}
-	s.conn.announceInitialWindow()
+	s.conn.announceWindow()
 	if s.conn.isClient {
-		if h.Upgrade != "" && !o.peerAllowsExtendedConnect {
+		if h.Upgrade != "" && !o.extendedConnect {
 			return false, errors.New("h2: server does not support extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
 		}
 		s.isHEADRequest = h.Method == "HEAD"
@@ -556,7 +553,7 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 		s.send.endStreamSent = true
 	}
 	b := s.beginFrame(0, frameHeaders, flags)
-	at := int(s.send.lastFrameOffsetInWriteBuffer)
+	at := int(s.send.lastFrameOffset)
 	encode()
 	finishHeaderBlock(b, at, s.id, o.peerMaxFrameSize)
 	o.dataFramesSent.Add(1)
@@ -613,12 +610,12 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	switch {
 	case trailer != nil && trailer.Len() > 0:
 		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
-	case w.hasQueuedAnyFrame && w.lastFrameBufferGeneration == o.bufferSwapCount && o.buf != nil:
+	case w.hasQueuedAnyFrame && w.lastFrameGeneration == o.bufferSwapCount && o.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
-		o.buf.b[w.lastFrameOffsetInWriteBuffer+4] |= flagEndStream
+		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
 		// A direct write would have needed a second frame.
-		o.inlineWrites.queuedHeadersAndDataFrames++
+		o.inlineWrites.queuedFrames++
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)
@@ -626,7 +623,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		o.wakeWriter()
 	}
 	w.sendWindowCond.Broadcast() // make a blocked Write fail
-	if w.waitingForBufferSpace {
+	if w.waitingForBuffer {
 		o.dataWritableCond.Broadcast()
 	}
 	return s.markHalfClosed(closedSend), nil

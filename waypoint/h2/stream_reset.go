@@ -51,7 +51,7 @@ func (s *Stream) resetAfterDelay(code message.ResetCode) {
 		s.recv.mu.Lock()
 		s.recv.onReset = nil // suppress callbacks during the delay
 		s.recv.mu.Unlock()
-		s.failReadsAndWrites(&message.ResetError{Code: code}, false, keepNoDataAfterReset)
+		s.failReadsAndWrites(&message.ResetError{Code: code}, false, keepNothing)
 		time.AfterFunc(earlyRSTStreamDelay, func() { s.resetNow(code) })
 	}
 }
@@ -80,7 +80,7 @@ func (s *Stream) resetNow(code message.ResetCode) {
 		s.conn.resetsSent.Add(1)
 		s.conn.removeStream(s, causeLocalReset)
 	}
-	s.failReadsAndWrites(e, live, keepNoDataAfterReset)
+	s.failReadsAndWrites(e, live, keepNothing)
 	if live {
 		s.conn.finishStream(s)
 	}
@@ -94,7 +94,7 @@ func (s *Stream) abort(e *message.ResetError) {
 	}
 	s.conn.resetsSent.Add(1)
 	s.conn.removeStream(s, causeLocalReset)
-	s.failReadsAndWrites(e, true, keepNoDataAfterReset)
+	s.failReadsAndWrites(e, true, keepNothing)
 	s.conn.finishStream(s)
 	s.reportReset(e)
 }
@@ -110,10 +110,10 @@ func (s *Stream) fail(e *message.ResetError) {
 	// resets the stream because it does not need the rest of the request (RFC
 	// 9113, 8.1) has not failed the request.
 	recvComplete := old&closedRecv != 0
-	keep := keepNoDataAfterReset
+	keep := keepNothing
 	switch {
 	case recvComplete:
-		keep = keepWholeMessageAfterReset
+		keep = keepWholeMessage
 	case s.conn.isClient && s.isConnect:
 		// An endpoint that responds early and closes with unread data causes a
 		// reset right after its response. The tunnel represents a TCP
@@ -128,32 +128,32 @@ func (s *Stream) fail(e *message.ResetError) {
 	}
 }
 
-// A unreadDataPolicyOnReset specifies which received data remains readable
-// after a stream is reset.
-type unreadDataPolicyOnReset uint8
+// A resetPolicy specifies which received data remains readable after a stream
+// is reset.
+type resetPolicy uint8
 
 const (
-	keepNoDataAfterReset       unreadDataPolicyOnReset = iota
-	keepBufferedDataAfterReset                         // buffered data, then the error
-	keepWholeMessageAfterReset                         // the complete message, with no error
+	keepNothing                resetPolicy = iota
+	keepBufferedDataAfterReset             // buffered data, then the error
+	keepWholeMessage                       // the complete message, with no error
 )
 
 // failReadsAndWrites makes further reads and writes on the reset stream s
 // return the error e. keep specifies whether data that has already been
 // received can still be read first. If rst is true, an RST_STREAM frame is also
 // queued for the peer.
-func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep unreadDataPolicyOnReset) {
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetPolicy) {
 	r := &s.recv
 	r.mu.Lock()
-	if keep != keepWholeMessageAfterReset && r.err == nil {
+	if keep != keepWholeMessage && r.err == nil {
 		r.err = e
 	}
-	if keep == keepNoDataAfterReset {
+	if keep == keepNothing {
 		r.nextUnreadHeaders, r.queuedHeads = nil, nil
 	}
 	r.mu.Unlock()
 	s.wakeReader()
-	if keep == keepNoDataAfterReset {
+	if keep == keepNothing {
 		s.discardUnread()
 	}
 
@@ -161,7 +161,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep unread
 	o.mu.Lock()
 	flooded := false
 	if rst && s.id != 0 && o.err == nil && !o.closing {
-		b := o.getOrAllocateOutputBuffer()
+		b := o.ensureBuffer()
 		b.b = appendRSTStream(b.b, s.id, e.Code)
 		o.queuedControlFrames++
 		flooded = o.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
@@ -171,7 +171,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep unread
 		w.err = e
 	}
 	w.sendWindowCond.Broadcast()
-	if w.waitingForBufferSpace {
+	if w.waitingForBuffer {
 		o.dataWritableCond.Broadcast()
 		o.headersWritableCond.Broadcast()
 	}
@@ -187,7 +187,7 @@ func (s *Stream) discardUnread() {
 	s.recv.mu.Lock()
 	n := s.recv.bodyQueue.discardAll()
 	s.recv.mu.Unlock()
-	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(n))
+	s.conn.opts.Budget.addUnread(-int64(n))
 }
 
 func (s *Stream) reportReset(e *message.ResetError) {
@@ -226,7 +226,7 @@ const (
 // normally do not evict them. Late frames on a locally reset stream must not be
 // treated as errors.
 type closedStreamHistory struct {
-	locallyResetStreamIDs, otherClosedStreamIDs streamIDRing
+	locallyResetStreamIDs, otherIDs streamIDRing
 }
 
 // A streamIDRing is a ring buffer of the IDs of recently closed streams. It has
@@ -257,9 +257,9 @@ func (c *closedStreamHistory) add(id uint32, cause closeCause) {
 	case causeLocalReset:
 		c.locallyResetStreamIDs.add(id)
 	case causePeerReset:
-		c.otherClosedStreamIDs.add(id &^ 1)
+		c.otherIDs.add(id &^ 1)
 	default:
-		c.otherClosedStreamIDs.add(id)
+		c.otherIDs.add(id)
 	}
 }
 
@@ -267,9 +267,9 @@ func (c *closedStreamHistory) causeOf(id uint32) closeCause {
 	switch {
 	case slices.Contains(c.locallyResetStreamIDs.ids, id):
 		return causeLocalReset
-	case slices.Contains(c.otherClosedStreamIDs.ids, id&^1):
+	case slices.Contains(c.otherIDs.ids, id&^1):
 		return causePeerReset
-	case slices.Contains(c.otherClosedStreamIDs.ids, id):
+	case slices.Contains(c.otherIDs.ids, id):
 		return causeCompleted
 	}
 	return causeUnknown

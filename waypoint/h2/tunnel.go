@@ -40,7 +40,7 @@ func (t tunnel) RoundTripTime() time.Duration {
 func (t tunnel) RecvWindowGrowthBytes() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	return windowGrowthBeyondInitialSize(t.recv.window.size, t.recv.window.initialSize)
+	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
 }
 
 // StreamUserData returns the value that was attached to the tunnel's stream
@@ -88,11 +88,11 @@ func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()
 	if !r.readClosed {
-		r.readClosed, r.isClosedForReadingOnly = true, true
+		r.readClosed, r.readShutdown = true, true
 	}
 	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
-	s.conn.opts.Budget.addUnreadReceivedBytes(-int64(unread))
+	s.conn.opts.Budget.addUnread(-int64(unread))
 	s.wakeReader()
 	return true
 }
@@ -113,12 +113,12 @@ const tunnelLingerTimeout = time.Second
 func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
-	alreadyClosed := r.readClosed && !r.isClosedForReadingOnly
-	r.readClosed, r.isClosedForReadingOnly = true, false
+	alreadyClosed := r.readClosed && !r.readShutdown
+	r.readClosed, r.readShutdown = true, false
 	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()
-	t.conn.opts.Budget.addUnreadReceivedBytes(-int64(unread))
+	t.conn.opts.Budget.addUnread(-int64(unread))
 	if alreadyClosed {
 		return nil
 	}

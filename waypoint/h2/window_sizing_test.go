@@ -18,30 +18,30 @@ const (
 func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
 	for _, want := range []perStreamSendLimits{
 		{
-			largestConnWindowSeen: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
-			mediumQuotaThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
+			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
+			mediumThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
 			mediumStreamQuota: kib, smallStreamQuota: kib,
 		},
 		{
-			largestConnWindowSeen: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128,
-			mediumQuotaThreshold: 262128,
-			smallQuotaThreshold:  65532,
-			mediumStreamQuota:    16383, smallStreamQuota: 2621,
+			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128,
+			mediumThreshold:     262128,
+			smallQuotaThreshold: 65532,
+			mediumStreamQuota:   16383, smallStreamQuota: 2621,
 		},
 		{
-			largestConnWindowSeen: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
-			mediumQuotaThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
+			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
+			mediumThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
 			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
 		},
 		{
-			largestConnWindowSeen: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
-			mediumQuotaThreshold: 512 * kib,
-			smallQuotaThreshold:  128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
+			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
+			mediumThreshold:     512 * kib,
+			smallQuotaThreshold: 128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
 		},
 	} {
 		var got perStreamSendLimits
-		got.updateIfConnWindowGrew(want.largestConnWindowSeen)
-		if got.updateIfConnWindowGrew(want.largestConnWindowSeen - 1); got != want {
+		got.update(want.maxConnWindow)
+		if got.update(want.maxConnWindow - 1); got != want {
 			t.Errorf("limits = %+v, want\n%+v", got, want)
 		}
 	}
@@ -79,12 +79,12 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		{name: "… as far as there is any", left: 7, want: 7},
 	} {
 		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.writer.sendWindowFairness.updateIfConnWindowGrew(16 * mib)
+		s.conn.writer.sendWindowFairness.update(16 * mib)
 		s.conn.writer.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
-		s.send.window, s.send.bytesAssumedReadByPeer, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
-		if got := s.availableShareOfConnWindow(); got != c.want {
-			t.Errorf("%s: availableShareOfConnWindow() = %d, want %d", c.name, got, c.want)
+		s.send.window, s.send.peerReadBytes, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
+		if got := s.windowShare(); got != c.want {
+			t.Errorf("%s: windowShare() = %d, want %d", c.name, got, c.want)
 		}
 	}
 }
@@ -123,10 +123,9 @@ func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.updateEstimateOfBytesPeerRead(); s.send.bytesAssumedReadByPeer != step.read ||
-			s.send.largestSendWindowSeen != step.most {
-			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.bytesAssumedReadByPeer,
-				s.send.largestSendWindowSeen,
+		if s.estimatePeerRead(); s.send.peerReadBytes != step.read || s.send.maxWindow != step.most {
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes,
+				s.send.maxWindow,
 				step.read, step.most)
 		}
 	}
@@ -196,10 +195,10 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	if b.Release(1); b.HeldBytes() != 49 {
 		t.Errorf("HeldBytes() = %d, want 49", b.HeldBytes())
 	}
-	if b.addUnreadReceivedBytes(50); b.shouldShrinkWindows() {
+	if b.addUnread(50); b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() at half the limit = true, want false")
 	}
-	if b.addUnreadReceivedBytes(1); !b.shouldShrinkWindows() {
+	if b.addUnread(1); !b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() above half the limit = false, want true")
 	}
 	b.reserveWindowGrowth(2)
@@ -220,9 +219,9 @@ func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 		{now: 140, read: 300, want: 600, since: 140},
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
-		w := recvWindow{size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read}
-		if got := w.computeTargetSizeFromBDP(c.now, rtt); got != c.want || w.throughputSampleStartNanos != c.since ||
-			w.bytesReadInCurrentSample != c.readAfter {
+		w := recvWindow{size: 1000, sampleStartNanos: 100, sampleBytes: c.read}
+		if got := w.computeTargetSizeFromBDP(c.now, rtt); got != c.want || w.sampleStartNanos != c.since ||
+			w.sampleBytes != c.readAfter {
 			t.Errorf("computeTargetSizeFromBDP() = %d with window %+v, want %+v", got, w, c)
 		}
 	}
@@ -243,12 +242,12 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{
-			size: 1000, throughputSampleStartNanos: 100, bytesReadInCurrentSample: c.read,
+			size: 1000, sampleStartNanos: 100, sampleBytes: c.read,
 			hasPreviousRateSample: !c.first,
 		}
 		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want ||
-			w.throughputSampleStartNanos != c.since ||
-			!w.hasPreviousRateSample || (w.bytesReadInCurrentSample == 0) != (c.since == c.now) {
+			w.sampleStartNanos != c.since ||
+			!w.hasPreviousRateSample || (w.sampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("targetSizeForLowRTT() = %d with window %+v, want %+v", got, w, c)
 		}
 	}
@@ -270,8 +269,8 @@ func TestRTTIncreaseDetection(t *testing.T) {
 		for i, d := range c.recent {
 			p.recentProbeRTTNanos[i].Store(int64(d))
 		}
-		if got := p.raiseRTTIfPingsAreSlower(c.known); got != c.want {
-			t.Errorf("raiseRTTIfPingsAreSlower(%+v) = %v, want %v", c, got, c.want)
+		if got := p.raiseToPingRTT(c.known); got != c.want {
+			t.Errorf("raiseToPingRTT(%+v) = %v, want %v", c, got, c.want)
 		}
 	}
 }

@@ -19,10 +19,10 @@ type WorkerPool struct {
 	mu sync.Mutex
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
-	idleWorkers                []chan workerPoolTask
-	minIdleWorkersSinceCleanup int // lowest len(idle) since the last trim
-	trimScheduled              bool
-	closed                     bool
+	idleWorkers   []chan task
+	minIdle       int // lowest len(idle) since the last trim
+	trimScheduled bool
+	closed        bool
 }
 
 const (
@@ -34,21 +34,21 @@ const (
 	workerTrimInterval = time.Second
 )
 
-// A workerPoolTask is a job for a [WorkerPool]. It runs a stream's handler, or
-// resumes a handler that released its goroutine while the stream was idle.
-type workerPoolTask struct {
-	stream                 *Stream
-	resumeSuspendedHandler func() // nil to start the handler
+// A task is a job for a [WorkerPool]. It runs a stream's handler, or resumes a
+// handler that released its goroutine while the stream was idle.
+type task struct {
+	stream *Stream
+	resume func() // nil to start the handler
 }
 
-func (j workerPoolTask) startOrResumeHandler() {
-	j.stream.conn.runHandler(j.stream, j.resumeSuspendedHandler)
+func (j task) run() {
+	j.stream.conn.runHandler(j.stream, j.resume)
 }
 
 // start runs j on an idle worker or a new goroutine. It does not block.
-func (w *WorkerPool) start(j workerPoolTask) {
+func (w *WorkerPool) start(j task) {
 	if w == nil {
-		go j.startOrResumeHandler()
+		go j.run()
 		return
 	}
 	w.mu.Lock()
@@ -61,16 +61,16 @@ func (w *WorkerPool) start(j workerPoolTask) {
 	next := w.idleWorkers[n]
 	w.idleWorkers[n] = nil
 	w.idleWorkers = w.idleWorkers[:n]
-	w.minIdleWorkersSinceCleanup = min(w.minIdleWorkersSinceCleanup, n)
+	w.minIdle = min(w.minIdle, n)
 	w.mu.Unlock()
 	next <- j
 }
 
-func (w *WorkerPool) runWorker(j workerPoolTask) {
-	self := make(chan workerPoolTask, 1)
+func (w *WorkerPool) runWorker(j task) {
+	self := make(chan task, 1)
 	for ok := true; ok; j, ok = <-self {
-		j.startOrResumeHandler()
-		j = workerPoolTask{} // do not retain the stream while idle
+		j.run()
+		j = task{} // do not retain the stream while idle
 		w.mu.Lock()
 		if w.closed || len(w.idleWorkers) >= maxIdleWorkers {
 			w.mu.Unlock()
@@ -78,7 +78,7 @@ func (w *WorkerPool) runWorker(j workerPoolTask) {
 		}
 		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.minIdleWorkersSinceCleanup = true, 0
+			w.trimScheduled, w.minIdle = true, 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -89,12 +89,12 @@ func (w *WorkerPool) runWorker(j workerPoolTask) {
 // reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.minIdleWorkersSinceCleanup, len(w.idleWorkers))
+	n := min(w.minIdle, len(w.idleWorkers))
 	unused := slices.Clone(w.idleWorkers[:n])
 	rest := copy(w.idleWorkers, w.idleWorkers[n:])
 	clear(w.idleWorkers[rest:])
 	w.idleWorkers = w.idleWorkers[:rest]
-	w.minIdleWorkersSinceCleanup = rest
+	w.minIdle = rest
 	if w.trimScheduled = rest > 0; w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}

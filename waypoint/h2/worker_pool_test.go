@@ -26,7 +26,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		serve := func(f func()) {
 			s := newStream(c, 1)
 			s.closedStateBits.Store(closedBoth)
-			w.start(workerPoolTask{stream: s, resumeSuspendedHandler: f})
+			w.start(task{stream: s, resume: f})
 		}
 		for range 10 {
 			var ran atomic.Bool
@@ -81,7 +81,7 @@ func TestUnusedWorkersExit(t *testing.T) {
 			for range step.streams {
 				s := newStream(c, 1)
 				s.closedStateBits.Store(closedBoth)
-				w.start(workerPoolTask{stream: s, resumeSuspendedHandler: func() { time.Sleep(time.Millisecond) }})
+				w.start(task{stream: s, resume: func() { time.Sleep(time.Millisecond) }})
 			}
 			time.Sleep(workerTrimInterval + 2*time.Millisecond)
 			w.mu.Lock()

@@ -34,10 +34,10 @@ func (wouldBlockError) Temporary() bool { return true }
 // copied, so that a buffer that is passed on is always at least half full.
 const minZeroCopyBytes = defaultMaxFrameSize / 2
 
-// canReadDataFrameWithoutCopy reports whether the next bytes on the connection
-// can be read directly into a stream's receive buffer, without a copy. That is
-// the case in the middle of the payload of a large DATA frame.
-func (c *Conn) canReadDataFrameWithoutCopy() bool {
+// canZeroCopy reports whether the next bytes on the connection can be read
+// directly into a stream's receive buffer, without a copy. That is the case in
+// the middle of the payload of a large DATA frame.
+func (c *Conn) canZeroCopy() bool {
 	d := &c.reader.currentDataFrame
 	return c.bulkTransport != nil && d.canReadZeroCopy && d.stream != nil
 }
@@ -50,9 +50,9 @@ func (c *Conn) canReadDataFrameWithoutCopy() bool {
 // bytes left in head, which the caller must process as the start of the next
 // frame.
 //
-// The streams see the new data when a read would block, or when
-// maxBodyBytesQueuedBeforeGosched bytes have accumulated. After an error, they
-// see it with the next batch of frames.
+// The streams see the new data when a read would block, or when yieldAfterBytes
+// bytes have accumulated. After an error, they see it with the next batch of
+// frames.
 func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 	d := &c.reader.currentDataFrame
 	for {
@@ -90,11 +90,11 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 
 // readDataPayloadZeroCopy reads payload of the current DATA frame from the
 // transport straight into a receive buffer of its stream. The stream cannot
-// read that buffer until enqueueZeroCopyBuffer is called.
+// read that buffer until enqueueZeroCopy is called.
 func (c *Conn) readDataPayloadZeroCopy() error {
 	r := &c.reader
 	d, v := &r.currentDataFrame, &r.currentDataFrame.stream.recv
-	if r.bytesQueuedSinceLastYield+r.bytesQueuedInReadBatch+r.bytesReadWithoutCopy >= maxBodyBytesQueuedBeforeGosched {
+	if r.bytesSinceYield+r.batchBytes+r.zeroCopyBytes >= yieldAfterBytes {
 		c.finishReadBatch()
 	}
 	space := c.zeroCopyReadBuffer()
@@ -107,11 +107,11 @@ func (c *Conn) readDataPayloadZeroCopy() error {
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))
 		v.zeroCopyReadBuffer.writePos += n
-		r.bytesReadWithoutCopy += int64(n)
-		d.remainingPayloadBytes -= n
-		r.scheduleStreamWakeup(d.stream)
+		r.zeroCopyBytes += int64(n)
+		d.remaining -= n
+		r.scheduleWakeup(d.stream)
 		if len(v.zeroCopyReadBuffer.freeSpace()) == 0 {
-			c.enqueueZeroCopyBuffer(d.stream)
+			c.enqueueZeroCopy(d.stream)
 		}
 		c.finishDataFrame()
 	}
@@ -127,14 +127,14 @@ func (c *Conn) zeroCopyReadBuffer() []byte {
 		v.zeroCopyReadBuffer = newChunk(largeChunkSize)
 	}
 	room := v.zeroCopyReadBuffer.freeSpace()
-	return room[:min(len(room), d.remainingPayloadBytes)]
+	return room[:min(len(room), d.remaining)]
 }
 
-// enqueueZeroCopyBuffer appends a buffer of received DATA to the receive queue
-// of the stream s, so that s can read it. The buffer is the one that
+// enqueueZeroCopy appends a buffer of received DATA to the receive queue of the
+// stream s, so that s can read it. The buffer is the one that
 // readDataPayloadZeroCopy has been filling for s. If there is none, the method
 // does nothing.
-func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
+func (c *Conn) enqueueZeroCopy(s *Stream) {
 	v := &s.recv
 	b := v.zeroCopyReadBuffer
 	if b == nil {
@@ -142,14 +142,14 @@ func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 	}
 	v.zeroCopyReadBuffer = nil
 	n := b.len()
-	c.reader.bytesReadWithoutCopy -= int64(n)
+	c.reader.zeroCopyBytes -= int64(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
 	case n == 0:
 	case v.err != nil || v.readClosed:
 	default:
-		c.reader.bytesQueuedInReadBatch += int64(n)
+		c.reader.batchBytes += int64(n)
 		if n >= minZeroCopyBytes {
 			v.bodyQueue.pushChunk(b)
 			return
@@ -165,22 +165,22 @@ func (c *Conn) enqueueZeroCopyBuffer(s *Stream) {
 func (c *Conn) finishReadBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
-		c.enqueueZeroCopyBuffer(s)
+		c.enqueueZeroCopy(s)
 	}
-	c.opts.Budget.addUnreadReceivedBytes(r.bytesQueuedInReadBatch)
-	if r.settingsAcked && r.ackedInitialWindowSize != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
+	c.opts.Budget.addUnread(r.batchBytes)
+	if r.settingsAcked && r.ackedWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
 		c.writer.mu.Lock()
-		c.announceInitialWindow()
+		c.announceWindow()
 		c.writer.mu.Unlock()
 	}
-	r.bytesQueuedSinceLastYield += r.bytesQueuedInReadBatch
-	r.bytesQueuedInReadBatch = 0
-	if r.pendingConnWindowUpdate >= int64(c.opts.ConnWindow)/4 {
+	r.bytesSinceYield += r.batchBytes
+	r.batchBytes = 0
+	if r.pendingCredit >= int64(c.opts.ConnWindow)/4 {
 		// Return connection credit whether or not the streams are being read,
 		// so that a stalled stream cannot block other streams.
-		c.sendWindowUpdate(0, uint32(r.pendingConnWindowUpdate))
-		r.connRecvWindow += r.pendingConnWindowUpdate
-		r.pendingConnWindowUpdate = 0
+		c.sendWindowUpdate(0, uint32(r.pendingCredit))
+		r.connRecvWindow += r.pendingCredit
+		r.pendingCredit = 0
 	}
 	for i, s := range r.streamsToWake {
 		r.streamsToWake[i] = nil
@@ -192,14 +192,14 @@ func (c *Conn) finishReadBatch() {
 		}
 		if s.recv.handlerNotStarted {
 			s.recv.handlerNotStarted = false
-			c.opts.Workers.start(workerPoolTask{stream: s})
+			c.opts.Workers.start(task{stream: s})
 		} else {
 			s.wakeReader()
 		}
 	}
 	r.streamsToWake = r.streamsToWake[:0]
-	if r.bytesQueuedSinceLastYield >= maxBodyBytesQueuedBeforeGosched {
-		r.bytesQueuedSinceLastYield = 0
+	if r.bytesSinceYield >= yieldAfterBytes {
+		r.bytesSinceYield = 0
 		runtime.Gosched()
 	}
 }
@@ -211,8 +211,8 @@ func (c *Conn) finishReadBatch() {
 // when all clients resume at the same time.
 const maxHandlerStartsBeforeGosched = 32
 
-// maxBodyBytesQueuedBeforeGosched is how many body bytes a connection's read
-// loop may receive before it lets the goroutines that consume those bytes run.
-// The limit keeps the data in the CPU cache until it is consumed. Otherwise
-// every later copy would have to read from main memory.
-const maxBodyBytesQueuedBeforeGosched = 64 << 10
+// yieldAfterBytes is how many body bytes a connection's read loop may receive
+// before it lets the goroutines that consume those bytes run. The limit keeps
+// the data in the CPU cache until it is consumed. Otherwise every later copy
+// would have to read from main memory.
+const yieldAfterBytes = 64 << 10

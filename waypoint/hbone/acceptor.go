@@ -36,10 +36,10 @@ type Acceptor struct {
 	// OnHandshakeError, if non-nil, is called for each connection whose TLS
 	// handshake fails.
 	OnHandshakeError func(remote net.Addr, err error)
-	// OnTunnelsIdleOrClosed, if non-nil, is called with the number of tunnels
-	// that have just released resources: their goroutines because they are
-	// idle, or all of their memory because the client disconnected.
-	OnTunnelsIdleOrClosed func(n int)
+	// OnTunnelsReleased, if non-nil, is called with the number of tunnels that
+	// have just released resources: their goroutines because they are idle, or
+	// all of their memory because the client disconnected.
+	OnTunnelsReleased func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.
 	ConnLimit *ConnLimit
@@ -50,9 +50,9 @@ type Acceptor struct {
 
 	Stats AcceptStats
 
-	mu                 sync.Mutex
-	conns              map[*Conn]struct{}
-	activeDrainOptions *DrainOptions // nil unless the acceptor is draining
+	mu    sync.Mutex
+	conns map[*Conn]struct{}
+	drain *DrainOptions // nil unless the acceptor is draining
 }
 
 // A ConnLimit caps the number of open connections, counted from accept to
@@ -212,7 +212,7 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 		a.conns = map[*Conn]struct{}{}
 	}
 	a.conns[conn] = struct{}{}
-	drain := a.activeDrainOptions
+	drain := a.drain
 	a.mu.Unlock()
 	if drain != nil {
 		drain.shutdownAfterGrace(conn)
@@ -227,10 +227,10 @@ func (a *Acceptor) serveConn(raw net.Conn, scanner *idleTunnelScanner) {
 	if err := conn.h2.Serve(); err != nil {
 		a.Logger.Debug("HBONE connection closed", "remote", raw.RemoteAddr().String(), "error", err)
 	}
-	if a.OnTunnelsIdleOrClosed != nil {
+	if a.OnTunnelsReleased != nil {
 		// Count the connection too, because it uses at least as much memory as
 		// a tunnel.
-		a.OnTunnelsIdleOrClosed(1 + int(conn.h2.Stats().StreamsOpenAtClose))
+		a.OnTunnelsReleased(1 + int(conn.h2.Stats().StreamsOpenAtClose))
 	}
 }
 
@@ -254,7 +254,7 @@ func (a *Acceptor) Conns() []*Conn {
 // connecting once they learn that the endpoint is being removed.
 func (a *Acceptor) Drain(d DrainOptions) {
 	a.mu.Lock()
-	a.activeDrainOptions = &d
+	a.drain = &d
 	conns := slices.Collect(maps.Keys(a.conns)) // later connections see a.drain
 	a.mu.Unlock()
 	for _, c := range conns {

@@ -71,8 +71,8 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
 				s.AsTunnelConn().(interface {
-					WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
-				}).WaitReadableOrReleaseGoroutine(noopTunnelHandler{})
+					WaitOrSuspend(h2.SuspendableStreamHandler) bool
+				}).WaitOrSuspend(noopTunnelHandler{})
 			},
 		}
 		set(p)
@@ -317,11 +317,11 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 
 // TestIdleTunnelsReleaseGoroutines verifies that a tunnel's goroutine exits
 // after the tunnel has been idle for one to two seconds. The Acceptor must
-// report each such tunnel to its OnTunnelsIdleOrClosed callback. It must also
+// report each such tunnel to its OnTunnelsReleased callback. It must also
 // report the tunnels of a connection that closes.
 func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsIdleOrClosed = func(n int) { p.recordEvent(n) }
+		p.OnTunnelsReleased = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
@@ -341,7 +341,7 @@ func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 
 func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsIdleOrClosed = func(n int) { p.recordEvent(n) }
+		p.OnTunnelsReleased = func(n int) { p.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		for range highLoadGoroutineThreshold {
 			go time.Sleep(time.Second)

@@ -11,12 +11,12 @@ import (
 // quieter client a few microseconds.
 //
 // A goroutine's stack takes 8 KiB, so with at least highLoadGoroutineThreshold
-// goroutines, tunnels are checked every idleScanIntervalUnderLoad instead. The
+// goroutines, tunnels are checked every busyScanInterval instead. The
 // goroutines are always counted at that shorter interval, because thousands of
 // tunnels can be opened within one idleTunnelScanInterval.
 const (
 	idleTunnelScanInterval     = time.Second
-	idleScanIntervalUnderLoad  = idleTunnelScanInterval / 4
+	busyScanInterval           = idleTunnelScanInterval / 4
 	highLoadGoroutineThreshold = 1000
 )
 
@@ -46,7 +46,7 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 		case <-s.scanRequests:
 		case <-timeoutDue:
 		}
-		if !sleepUntilNextIdleTunnelCheck(done) {
+		if !awaitNextScan(done) {
 			return
 		}
 		timeoutDue = nil
@@ -56,14 +56,14 @@ func (s *idleTunnelScanner) run(done <-chan struct{}) {
 	}
 }
 
-// sleepUntilNextIdleTunnelCheck sleeps for idleTunnelScanInterval, or less if
-// there are many goroutines. It returns false if done is closed first.
-func sleepUntilNextIdleTunnelCheck(done <-chan struct{}) bool {
-	for range idleTunnelScanInterval / idleScanIntervalUnderLoad {
+// awaitNextScan sleeps for idleTunnelScanInterval, or less if there are many
+// goroutines. It returns false if done is closed first.
+func awaitNextScan(done <-chan struct{}) bool {
+	for range idleTunnelScanInterval / busyScanInterval {
 		select {
 		case <-done:
 			return false
-		case <-time.After(idleScanIntervalUnderLoad):
+		case <-time.After(busyScanInterval):
 		}
 		if runtime.NumGoroutine() >= highLoadGoroutineThreshold {
 			break
@@ -77,14 +77,14 @@ func sleepUntilNextIdleTunnelCheck(done <-chan struct{}) bool {
 func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 	total := 0
 	for _, c := range s.acceptor.Conns() {
-		suspended, next := c.h2.ReleaseGoroutinesOfIdleStreams()
+		suspended, next := c.h2.SuspendIdle()
 		total += suspended
 		if next > 0 && (nextTimeout == 0 || next < nextTimeout) {
 			nextTimeout = next
 		}
 	}
-	if total > 0 && s.acceptor.OnTunnelsIdleOrClosed != nil {
-		s.acceptor.OnTunnelsIdleOrClosed(total)
+	if total > 0 && s.acceptor.OnTunnelsReleased != nil {
+		s.acceptor.OnTunnelsReleased(total)
 	}
 	return nextTimeout
 }

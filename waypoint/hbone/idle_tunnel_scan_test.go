@@ -12,7 +12,7 @@ import (
 
 // An idleTunnel is the part of an HTTP/2 tunnel that an idle handler uses.
 type idleTunnel interface {
-	WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
+	WaitOrSuspend(h2.SuspendableStreamHandler) bool
 	SetIdleTimeout(time.Duration)
 }
 
@@ -33,7 +33,7 @@ func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
 			tunnel := s.AsTunnelConn().(idleTunnel)
 			tunnel.SetIdleTimeout(timeout)
-			tunnel.WaitReadableOrReleaseGoroutine(tunnelResumeCallback(func() { p.recordEvent(timeout) }))
+			tunnel.WaitOrSuspend(tunnelResumeCallback(func() { p.recordEvent(timeout) }))
 		}
 		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
 	}, func(p *testAcceptor) {
@@ -59,7 +59,7 @@ func TestIdleChecksStopOnceTunnelIsSuspended(t *testing.T) {
 		server := h2.NewServer(local, h2.Options{OnStreamHandlerIdle: func() { requests <- struct{}{} }},
 			func(s *h2.Stream) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.AsTunnelConn().(idleTunnel).WaitReadableOrReleaseGoroutine(tunnelResumeCallback(func() {}))
+				s.AsTunnelConn().(idleTunnel).WaitOrSuspend(tunnelResumeCallback(func() {}))
 			})
 		client := h2.NewClient(remote, h2.Options{})
 		for _, c := range []*h2.Conn{server, client} {
@@ -77,7 +77,7 @@ func TestIdleChecksStopOnceTunnelIsSuspended(t *testing.T) {
 			if synctest.Wait(); len(requests) != want {
 				t.Errorf("after %d scans: %d requests, want %d", scans, len(requests), want)
 			}
-			server.ReleaseGoroutinesOfIdleStreams()
+			server.SuspendIdle()
 		}
 	})
 }

@@ -86,7 +86,7 @@ func ToNetConn(c message.TransportConn) net.Conn {
 
 type tunnelConn struct {
 	message.TransportConn
-	writeDeadlineExpired atomic.Bool
+	writeExpired atomic.Bool
 
 	mu            sync.Mutex
 	deadlineTimer *time.Timer
@@ -127,17 +127,17 @@ func (c *tunnelConn) SetReadDeadline(t time.Time) error { return c.SetDeadline(t
 // has sent close_notify.
 func (c *tunnelConn) SetWriteDeadline(t time.Time) error {
 	if !t.IsZero() && time.Until(t) <= 0 {
-		c.writeDeadlineExpired.Store(true)
+		c.writeExpired.Store(true)
 		return c.SetDeadline(time.Time{})
 	}
-	c.writeDeadlineExpired.Store(false)
+	c.writeExpired.Store(false)
 	return c.SetDeadline(t)
 }
 
 // Write writes to the tunnel. It fails after SetWriteDeadline has been called
 // with a time in the past.
 func (c *tunnelConn) Write(p []byte) (int, error) {
-	if c.writeDeadlineExpired.Load() {
+	if c.writeExpired.Load() {
 		return 0, os.ErrDeadlineExceeded
 	}
 	return c.TransportConn.Write(p)
@@ -152,14 +152,14 @@ func (tunnelAddr) String() string  { return "tunnel" }
 // result is invalid if c is not a TCP connection.
 func LocalAddr(c message.TransportConn) netip.AddrPort {
 	if n, ok := c.(net.Conn); ok {
-		return AddrPortFromNetAddr(n.LocalAddr())
+		return AddrPort(n.LocalAddr())
 	}
 	return netip.AddrPort{}
 }
 
-// AddrPortFromNetAddr converts a TCP address to a [netip.AddrPort] with an
-// unmapped IP address. The result is invalid for other kinds of address.
-func AddrPortFromNetAddr(a net.Addr) netip.AddrPort {
+// AddrPort converts a TCP address to a [netip.AddrPort] with an unmapped IP
+// address. The result is invalid for other kinds of address.
+func AddrPort(a net.Addr) netip.AddrPort {
 	t, _ := a.(*net.TCPAddr)
 	p := t.AddrPort() // safe to call on a nil address
 	return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())

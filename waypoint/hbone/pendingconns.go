@@ -40,7 +40,7 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	if n == nil || n.MaxPendingConns <= 0 {
 		return w
 	}
-	w.clientIP = AddrPortFromNetAddr(c.RemoteAddr()).Addr()
+	w.clientIP = AddrPort(c.RemoteAddr()).Addr()
 	n.mu.Lock()
 	if n.pendingByClientIP == nil {
 		n.pendingByClientIP = map[netip.Addr]*list.List{}

@@ -33,9 +33,9 @@ func asSocket(c net.Conn) *socket {
 	return nil
 }
 
-// wrapAsNetOpError wraps an error from the network poller or the kernel in the
-// form that net.TCPConn would return.
-func (s *socket) wrapAsNetOpError(op string, err error) error {
+// opError wraps an error from the network poller or the kernel in the form that
+// net.TCPConn would return.
+func (s *socket) opError(op string, err error) error {
 	if e, ok := errors.AsType[*net.OpError](err); ok {
 		err = e.Err // unwrap the poller's "raw-read" error
 	}

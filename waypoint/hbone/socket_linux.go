@@ -16,13 +16,13 @@ import (
 // A socketSyscallState holds the arguments and results of the current read or
 // write on a socket, so that a call does not allocate a closure.
 type socketSyscallState struct {
-	raw           syscall.RawConn // nil if the connection is closed
-	readOrWriteFD func(fd uintptr) bool
-	// Like readOrWriteFD, but never waits for the poller.
-	readOrWriteFDWithoutWaiting func(fd uintptr) bool
-	buf                         []byte
-	n                           int
-	err                         error
+	raw        syscall.RawConn // nil if the connection is closed
+	blockingOp func(fd uintptr) bool
+	// Like blockingOp, but never waits for the poller.
+	nonblockingOp func(fd uintptr) bool
+	buf           []byte
+	n             int
+	err           error
 }
 
 func (s *socket) init() {
@@ -30,10 +30,10 @@ func (s *socket) init() {
 	if err != nil {
 		return // already closed; net.TCPConn reports that
 	}
-	s.readState.raw, s.readState.readOrWriteFD = raw, s.readState.read
-	s.readState.readOrWriteFDWithoutWaiting = func(fd uintptr) bool { s.readState.read(fd); return true }
-	s.writeState.raw, s.writeState.readOrWriteFD = raw, s.writeState.write
-	s.writeState.readOrWriteFDWithoutWaiting = func(fd uintptr) bool { s.writeState.write(fd); return true }
+	s.readState.raw, s.readState.blockingOp = raw, s.readState.read
+	s.readState.nonblockingOp = func(fd uintptr) bool { s.readState.read(fd); return true }
+	s.writeState.raw, s.writeState.blockingOp = raw, s.writeState.write
+	s.writeState.nonblockingOp = func(fd uintptr) bool { s.writeState.write(fd); return true }
 }
 
 // Read implements net.Conn.
@@ -41,7 +41,7 @@ func (s *socket) Read(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	return s.read(p, s.readState.readOrWriteFD)
+	return s.read(p, s.readState.blockingOp)
 }
 
 // readNonBlocking is like Read, but returns [h2.ErrWouldBlock] instead of
@@ -50,7 +50,7 @@ func (s *socket) readNonBlocking(p []byte) (int, error) {
 	if s.readState.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	n, err := s.read(p, s.readState.readOrWriteFDWithoutWaiting)
+	n, err := s.read(p, s.readState.nonblockingOp)
 	if n == 0 && err == nil {
 		err = h2.ErrWouldBlock
 	}
@@ -64,22 +64,22 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	t.buf = nil
 	switch {
 	case err != nil:
-		return 0, s.wrapAsNetOpError("read", err)
+		return 0, s.opError("read", err)
 	case t.err == io.EOF: //nolint:errorlint // set below
 		return 0, io.EOF
 	case t.err != nil:
-		return 0, s.wrapAsNetOpError("read", t.err)
+		return 0, s.opError("read", t.err)
 	}
 	return t.n, nil
 }
 
 // Write implements net.Conn.
-func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.readOrWriteFD) }
+func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.blockingOp) }
 
 // writeReady writes as much of p as the kernel accepts without blocking. A
 // short write is not an error.
 func (s *socket) writeReady(p []byte) (int, error) {
-	return s.write(p, s.writeState.readOrWriteFDWithoutWaiting)
+	return s.write(p, s.writeState.nonblockingOp)
 }
 
 func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
@@ -94,7 +94,7 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 		err = t.err
 	}
 	if err != nil {
-		return t.n, s.wrapAsNetOpError("write", err)
+		return t.n, s.opError("write", err)
 	}
 	return t.n, nil
 }

@@ -334,12 +334,12 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 
 // TestClientDisconnectReportsItsTunnelsAsClosed verifies that when a client
 // disconnects, the Acceptor reports the client's open tunnels to the
-// OnTunnelsIdleOrClosed callback. The proxy uses that callback to decide when
-// to return free memory to the operating system.
+// OnTunnelsReleased callback. The proxy uses that callback to decide when to
+// return free memory to the operating system.
 func TestClientDisconnectReportsItsTunnelsAsClosed(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
-		a.OnTunnelsIdleOrClosed = func(n int) { free <- n }
+		a.OnTunnelsReleased = func(n int) { free <- n }
 	})
 	c := dialHTTP2(t, addr)
 	for range 3 {

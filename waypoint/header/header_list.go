@@ -18,7 +18,7 @@ func (f *Field) hasName(id ID, name string) bool {
 // Head.Authority. TE is forwarded only with the value "trailers" (RFC 9110,
 // 7.6.1; RFC 9113, 8.2.2).
 func (f *Field) IsConnectionSpecific() bool {
-	const framing WellKnownHeaderSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection |
+	const framing IDSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection |
 		1<<TransferEncoding | 1<<Upgrade
 	return framing.Has(f.WellKnownID) || f.WellKnownID == TE && f.Value != "trailers"
 }
@@ -30,16 +30,16 @@ type Fields struct {
 	// presentIDs contains the IDs that occur in list. The proxy looks up about
 	// forty names in a request that typically has five of them, so most lookups
 	// need not scan the list.
-	presentIDs WellKnownHeaderSet
+	presentIDs IDSet
 }
 
-// A WellKnownHeaderSet is a set of well-known header names.
-type WellKnownHeaderSet uint64
+// A IDSet is a set of well-known header names.
+type IDSet uint64
 
 const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits
 
 // NewIDSet returns the set that contains ids.
-func NewIDSet(ids ...ID) (s WellKnownHeaderSet) {
+func NewIDSet(ids ...ID) (s IDSet) {
 	for _, id := range ids {
 		s.add(id)
 	}
@@ -47,9 +47,9 @@ func NewIDSet(ids ...ID) (s WellKnownHeaderSet) {
 }
 
 // Has reports whether s contains id. The mask avoids a shift range check.
-func (s WellKnownHeaderSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 }
-func (s *WellKnownHeaderSet) add(id ID)     { *s |= 1 << (id & 63) }
-func (s *WellKnownHeaderSet) remove(id ID)  { *s &^= 1 << (id & 63) }
+func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 }
+func (s *IDSet) add(id ID)     { *s |= 1 << (id & 63) }
+func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 
 // Reset clears f and keeps its memory for the next message. The old names and
 // values can then be garbage collected.
@@ -104,9 +104,9 @@ func (f *Fields) Value(id ID) string {
 	return ""
 }
 
-// LookupFirstValue is like [Fields.Value], but also reports whether the header
-// is present, because a value may be empty.
-func (f *Fields) LookupFirstValue(id ID) (value string, ok bool) {
+// LookupFirst is like [Fields.Value], but also reports whether the header is
+// present, because a value may be empty.
+func (f *Fields) LookupFirst(id ID) (value string, ok bool) {
 	return f.Value(id), f.presentIDs.Has(id)
 }
 
@@ -115,11 +115,11 @@ func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 
 // HasAny reports whether f contains at least one of the well-known headers in
 // the given set.
-func (f *Fields) HasAny(names WellKnownHeaderSet) bool { return f.presentIDs&names != 0 }
+func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
-// RemoveAndGetFirst removes all values of a well-known header and returns the
-// first, or "" if the header is absent.
-func (f *Fields) RemoveAndGetFirst(id ID) string {
+// Take removes all values of a well-known header and returns the first, or ""
+// if the header is absent.
+func (f *Fields) Take(id ID) string {
 	v := f.Value(id)
 	f.Del(id)
 	return v
@@ -159,9 +159,9 @@ func (f *Fields) NthValue(name string, i int) (value string, ok bool) {
 	return "", false
 }
 
-// GetCommaJoinedValues returns all values of the named header, joined by
-// commas. name must be lower-case.
-func (f *Fields) GetCommaJoinedValues(name string) (value string, ok bool) {
+// Joined returns all values of the named header, joined by commas. name must be
+// lower-case.
+func (f *Fields) Joined(name string) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
 		return "", false
@@ -186,15 +186,15 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.NthValue(na
 // Set appends it.
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
-// SetByLowercaseName is like [Fields.Set], but accepts any lower-case name.
-func (f *Fields) SetByLowercaseName(name, value string) { f.set(Lookup(name), name, value) }
+// SetByName is like [Fields.Set], but accepts any lower-case name.
+func (f *Fields) SetByName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
 	if f.presentIDs.Has(id) {
 		for i := range f.list {
 			if f.list[i].hasName(id, name) {
 				f.list[i].Value = value
-				f.deleteMatchingFromIndex(i+1, func(e *Field) bool { return e.hasName(id, name) })
+				f.deleteFrom(i+1, func(e *Field) bool { return e.hasName(id, name) })
 				return
 			}
 		}
@@ -211,7 +211,7 @@ func (f *Fields) Del(id ID) {
 	f.presentIDs.remove(id)
 	for i := range f.list {
 		if f.list[i].WellKnownID == id {
-			f.deleteMatchingFromIndex(i, func(e *Field) bool { return e.WellKnownID == id })
+			f.deleteFrom(i, func(e *Field) bool { return e.WellKnownID == id })
 			return
 		}
 	}
@@ -223,19 +223,19 @@ func (f *Fields) DelByName(name string) {
 		f.Del(id)
 		return
 	}
-	f.deleteMatchingFromIndex(0, func(e *Field) bool { return e.Name == name })
+	f.deleteFrom(0, func(e *Field) bool { return e.Name == name })
 }
 
 // DelFunc removes the header lines for which drop returns true.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
-	f.deleteMatchingFromIndex(0, drop)
+	f.deleteFrom(0, drop)
 	f.presentIDs = 0
 	for i := range f.list {
 		f.presentIDs.add(f.list[i].WellKnownID)
 	}
 }
 
-func (f *Fields) deleteMatchingFromIndex(i int, drop func(*Field) bool) {
+func (f *Fields) deleteFrom(i int, drop func(*Field) bool) {
 	w := i
 	for ; i < len(f.list); i++ {
 		if !drop(&f.list[i]) {

@@ -46,7 +46,7 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				f.Set(id, value)
 				set(namesByID[id], value)
 			case 3:
-				f.SetByLowercaseName(name, value)
+				f.SetByName(name, value)
 				set(name, value)
 			case 4:
 				f.Del(id)

@@ -37,7 +37,7 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	}
 
 	f.Set(Cookie, "c=3")
-	f.SetByLowercaseName("x-own", "three")
+	f.SetByName("x-own", "three")
 	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
 		t.Errorf("headers after Set() = %v, want only the first position of each name", f.All())
 	}
@@ -55,7 +55,7 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 		f.Append("host", "a")
 		f.Append("x-own", "b")
 		f.Set(XRequestID, "c")
-		f.SetByLowercaseName("x-own", "d")
+		f.SetByName("x-own", "d")
 		f.DelByName("x-own")
 		if f.Value(Host) != "a" {
 			t.Fatalf(`Value(Host) = %q, want "a"`, f.Value(Host))
@@ -73,8 +73,8 @@ func TestJoinedCombinesRepeatedHeaders(t *testing.T) {
 	f.Append("x-a", "4")
 	f.Append("accept", "5")
 	for name, want := range map[string]string{"x-a": "1,4", "accept": "2,5", "x-b": "3", "x-c": "", "cookie": ""} {
-		if got, ok := f.GetCommaJoinedValues(name); got != want || ok != (want != "") {
-			t.Errorf("GetCommaJoinedValues(%q) = %q, %v, want %q", name, got, ok, want)
+		if got, ok := f.Joined(name); got != want || ok != (want != "") {
+			t.Errorf("Joined(%q) = %q, %v, want %q", name, got, ok, want)
 		}
 	}
 }

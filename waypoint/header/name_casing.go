@@ -23,9 +23,9 @@ type NameCasing struct {
 	properCase          bool // write other names Like-This
 }
 
-// TitleCaseHeaderNames is a [NameCasing] that capitalizes each word of every
-// header name, as in "Content-Type".
-var TitleCaseHeaderNames = &NameCasing{properCase: true}
+// TitleCase is a [NameCasing] that capitalizes each word of every header name,
+// as in "Content-Type".
+var TitleCase = &NameCasing{properCase: true}
 
 // NewNameCasing returns a NameCasing with no recorded header names. If
 // properOthers is true, unrecorded names are written with each word

@@ -17,8 +17,8 @@ func TestNameCasingFormat(t *testing.T) {
 		{kept, "x-bar", "x-bar"},
 		{proper, "x-foo", "x-foo"},
 		{proper, "x-b3-traceid", "X-B3-Traceid"},
-		{TitleCaseHeaderNames, "content-md5", "Content-Md5"},
-		{TitleCaseHeaderNames, "1st_name", "1st_Name"},
+		{TitleCase, "content-md5", "Content-Md5"},
+		{TitleCase, "1st_name", "1st_Name"},
 	} {
 		if got := c.s.Format(c.name); got != c.want {
 			t.Errorf("%s is written %s, want %s", c.name, got, c.want)

@@ -39,7 +39,7 @@ func ValidToken(s string) bool {
 }
 
 const (
-	lowBitOfEachByte  = 0x0101010101010101
+	lowBits           = 0x0101010101010101
 	highBitOfEachByte = 0x8080808080808080
 )
 
@@ -50,8 +50,8 @@ const (
 func ValidValue(b []byte) bool {
 	for ; len(b) >= 8; b = b[8:] {
 		x := binary.LittleEndian.Uint64(b)
-		del := x ^ 0x7f*lowBitOfEachByte
-		if ((x-0x20*lowBitOfEachByte)&^x|(del-lowBitOfEachByte)&^del)&highBitOfEachByte != 0 &&
+		del := x ^ 0x7f*lowBits
+		if ((x-0x20*lowBits)&^x|(del-lowBits)&^del)&highBitOfEachByte != 0 &&
 			!validValueBytes(b[:8]) {
 			return false
 		}

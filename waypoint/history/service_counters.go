@@ -31,14 +31,14 @@ type serviceCounters struct {
 
 	// Each record increments exactly one counter. The first index is 1 for
 	// errors.
-	latencyHistogramByOutcome [2][numLatencyBuckets]atomic.Uint32
-	tcpSessionCountByOutcome  [2]atomic.Uint32
-	deniedCount               atomic.Uint32
+	latency     [2][numLatencyBuckets]atomic.Uint32
+	sessions    [2]atomic.Uint32
+	deniedCount atomic.Uint32
 
-	pointRingBuffer         [PointsPerSeries]TrafficSample
-	sampleCount             int
-	intervalsWithoutTraffic int // consecutive points without traffic
-	configChangeTimes       []time.Time
+	pointRingBuffer   [PointsPerSeries]TrafficSample
+	sampleCount       int
+	idleIntervals     int // consecutive points without traffic
+	configChangeTimes []time.Time
 }
 
 func (s *serviceCounters) countRequestOrTCPSession(r *telemetry.Record) {
@@ -51,11 +51,11 @@ func (s *serviceCounters) countRequestOrTCPSession(r *telemetry.Record) {
 		failed = 1
 	}
 	if r.Protocol == "" {
-		s.tcpSessionCountByOutcome[failed].Add(1)
+		s.sessions[failed].Add(1)
 		return
 	}
 	duration, _ := r.Duration.Get()
-	s.latencyHistogramByOutcome[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
+	s.latency[failed][latencyBucketOf(uint32(min(duration.Microseconds(), math.MaxUint32)))].Add(1)
 }
 
 // latencyBucketOf returns the index of the latency histogram bucket for a
@@ -74,14 +74,14 @@ func bucketUpperBound(bucket int) uint32 {
 // flushCountsToHistory appends a [TrafficSample] with the current counts to the
 // Service's history and resets the counters.
 func (s *serviceCounters) flushCountsToHistory() {
-	p := TrafficSample{Denied: s.deniedCount.Swap(0), Errors: s.tcpSessionCountByOutcome[1].Swap(0)}
-	p.Requests = p.Denied + p.Errors + s.tcpSessionCountByOutcome[0].Swap(0)
+	p := TrafficSample{Denied: s.deniedCount.Swap(0), Errors: s.sessions[1].Swap(0)}
+	p.Requests = p.Denied + p.Errors + s.sessions[0].Swap(0)
 
 	var histogram [numLatencyBuckets]uint32
 	var total uint32
 	for i := range histogram {
-		failed := s.latencyHistogramByOutcome[1][i].Swap(0)
-		histogram[i] = failed + s.latencyHistogramByOutcome[0][i].Swap(0)
+		failed := s.latency[1][i].Swap(0)
+		histogram[i] = failed + s.latency[0][i].Swap(0)
 		p.Errors += failed
 		total += histogram[i]
 	}
@@ -96,8 +96,8 @@ func (s *serviceCounters) flushCountsToHistory() {
 
 	s.pointRingBuffer[s.sampleCount%PointsPerSeries] = p
 	s.sampleCount++
-	if s.intervalsWithoutTraffic++; p.Requests > 0 {
-		s.intervalsWithoutTraffic = 0
+	if s.idleIntervals++; p.Requests > 0 {
+		s.idleIntervals = 0
 	}
 }
 

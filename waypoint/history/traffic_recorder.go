@@ -134,7 +134,7 @@ func (h *Recorder) sampleAllServices() {
 	for host, s := range h.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
-		if s.flushCountsToHistory(); s.intervalsWithoutTraffic >= PointsPerSeries ||
+		if s.flushCountsToHistory(); s.idleIntervals >= PointsPerSeries ||
 			host == "" && len(h.services) < maxServices {
 			s.noLongerTracked.Store(true)
 			delete(h.services, host)

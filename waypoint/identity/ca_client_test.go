@@ -37,7 +37,7 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	cfg.Log = log.Logger()
 	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{RootDir: cfg.RootDir, Log: cfg.Log}))
 	testutil.WaitFor(t, "a certificate", func() bool {
-		return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
+		return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 	})
 	for _, s := range store.Secrets() {
 		if s.Name == TrustBundleSecretName && len(s.TrustedRoots) != 1 {
@@ -89,11 +89,11 @@ func TestMountedCertificatesAreAlwaysUsed(t *testing.T) {
 			}
 			store := runSource(t, cfg)
 			testutil.WaitFor(t, "a certificate", func() bool {
-				return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
+				return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 			})
 			for _, s := range store.Secrets() {
 				switch s.Name {
-				case WorkloadCertSecretName:
+				case WorkloadSecret:
 					if got := s.Chain[0].Issuer.CommonName == "other"; got != c.own {
 						t.Errorf("the certificate is the mounted one: %v, want %v", got, c.own)
 					}
@@ -117,7 +117,7 @@ func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	_, cfg := startCA(t)
 	writeFile(t, newTestCA(t, "other", nil).pem, cfg.RootDir, fileMountedDir, rootCertFile)
 	store := runSource(t, cfg)
-	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadSecret) })
 }
 
 // TestOptionalTokenIsOmitted verifies that, with JWT_POLICY=none and no token
@@ -132,5 +132,5 @@ func TestOptionalTokenIsOmitted(t *testing.T) {
 	ca.withLock(func() { ca.expectedToken = "" })
 	cfg.CSR.TokenOptional = true
 	store := runSource(t, cfg)
-	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadSecret) })
 }

@@ -107,10 +107,10 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 	if err != nil || mountedParts == (credentialSelection{}) {
 		return ca, err
 	}
-	ca.credentialsToProvide = credentialSelection{
+	ca.provides = credentialSelection{
 		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
 	}
-	return &combinedFileAndCASource{files: newFileSource(c, fileMountedDir, mountedParts), certsFromCA: ca}, nil
+	return &combinedSource{files: newFileSource(c, fileMountedDir, mountedParts), certsFromCA: ca}, nil
 }
 
 // credentialSelection specifies which credentials to obtain from a certificate
@@ -120,19 +120,19 @@ type credentialSelection struct{ includesKeyPair, includesRoots bool }
 
 var keyPairAndRoots = credentialSelection{includesKeyPair: true, includesRoots: true}
 
-// A combinedFileAndCASource is a [CertificateSource] that reads the mounted
-// credentials from files and obtains the rest from the CA.
-type combinedFileAndCASource struct {
+// A combinedSource is a [CertificateSource] that reads the mounted credentials
+// from files and obtains the rest from the CA.
+type combinedSource struct {
 	files       *fileSource
 	certsFromCA *csrSource
 }
 
-func (p *combinedFileAndCASource) String() string {
+func (p *combinedSource) String() string {
 	return p.files.String() + " and " + p.certsFromCA.String()
 }
 
 // Run implements [CertificateSource].
-func (p *combinedFileAndCASource) Run(ctx context.Context, store *SecretStore) error {
+func (p *combinedSource) Run(ctx context.Context, store *SecretStore) error {
 	p.files.loadAndWatch(ctx, store)
 	return p.certsFromCA.Run(ctx, store)
 }

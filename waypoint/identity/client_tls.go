@@ -9,9 +9,9 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// PerConnectionTLSOptions holds the upstream TLS settings that are known only
-// when a connection is opened.
-type PerConnectionTLSOptions struct {
+// ConnOptions holds the upstream TLS settings that are known only when a
+// connection is opened.
+type ConnOptions struct {
 	// HostName is the endpoint's host name. It is used as the SNI if the
 	// context sets auto_host_sni.
 	HostName string
@@ -56,9 +56,9 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 // Config returns the TLS configuration for a connection with the options o. The
 // result may be reused for connections with equal options, because each
 // handshake looks up the current certificate and trust bundle. Call
-// [ClientContext.CheckSecretsAvailable] before dialing to find out why a secret
-// is missing.
-func (c *ClientContext) Config(o PerConnectionTLSOptions) *tls.Config {
+// [ClientContext.CheckSecrets] before dialing to find out why a secret is
+// missing.
+func (c *ClientContext) Config(o ConnOptions) *tls.Config {
 	cfg := c.params.baseConfig(c.alpn)
 	cfg.ServerName = c.sni
 	if c.autoHostSNI && o.HostName != "" {
@@ -89,7 +89,7 @@ func (c *ClientContext) Config(o PerConnectionTLSOptions) *tls.Config {
 func (c *ClientContext) verifyServer(cs *tls.ConnectionState, sni string, extra []string) error {
 	// Fail on a missing client certificate even if the server did not request
 	// one.
-	if err := c.CheckSecretsAvailable(); err != nil {
+	if err := c.CheckSecrets(); err != nil {
 		return err
 	}
 	if err := c.params.checkNegotiatedCipherSuite(cs); err != nil {

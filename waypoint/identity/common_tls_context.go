@@ -19,11 +19,11 @@ type commonTLSContext struct {
 	alpn   []string
 	// certificateSecrets holds the local certificates. An inline certificate
 	// gets an entry that belongs to no store.
-	certificateSecrets []*currentSecretHolder
+	certificateSecrets []*secretHolder
 	peerVerifierSource *validationContextProvider // nil if peers are not verified
 }
 
-func (e *currentSecretHolder) certificate() (*tls.Certificate, error) {
+func (e *secretHolder) certificate() (*tls.Certificate, error) {
 	sec, err := e.load()
 	if err != nil {
 		return nil, err
@@ -41,9 +41,9 @@ func (e *currentSecretHolder) certificate() (*tls.Certificate, error) {
 type validationContextProvider struct {
 	rootDir                    string
 	fieldPath                  string
-	defaultValidationContext   *tlsv3.CertificateValidationContext
+	defaults                   *tlsv3.CertificateValidationContext
 	staticVerifier             *peerVerifier // set if the context refers to no secret
-	secretEntry                *currentSecretHolder
+	secretEntry                *secretHolder
 	cachedVerifierForSDSSecret atomic.Pointer[cachedPeerCertVerifier]
 }
 
@@ -77,7 +77,7 @@ func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) 
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
 	merged := &tlsv3.CertificateValidationContext{}
-	proto.Merge(merged, r.defaultValidationContext)
+	proto.Merge(merged, r.defaults)
 	proto.Merge(merged, sec.validationContext)
 	v, err := newVerifier(r.rootDir, r.fieldPath, merged)
 	if err != nil {
@@ -92,7 +92,7 @@ func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) 
 	return v, nil
 }
 
-const commonTLSContextFieldPath = "common_tls_context"
+const commonContextPath = "common_tls_context"
 
 // compileCommonContext compiles the CommonTlsContext ctx, and records that the
 // proxy needs the SDS secrets that ctx refers to. outer is the
@@ -111,17 +111,17 @@ func (s *SecretStore) compileCommonContext(
 	}
 	for i, tc := range ctx.GetTlsCertificates() {
 		pair, _, err := parseTLSCertificate(s.rootDir,
-			fmt.Sprintf("%s.tls_certificates[%d]", commonTLSContextFieldPath, i), tc)
+			fmt.Sprintf("%s.tls_certificates[%d]", commonContextPath, i), tc)
 		if err != nil {
 			return nil, err
 		}
-		e := &currentSecretHolder{}
+		e := &secretHolder{}
 		e.current.Store(&secretVersion{certificate: pair})
 		c.certificateSecrets = append(c.certificateSecrets, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
 		e, err := c.subscribeToSDSSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name",
-			commonTLSContextFieldPath, i),
+			commonContextPath, i),
 			sds)
 		if err != nil {
 			return nil, err
@@ -134,11 +134,11 @@ func (s *SecretStore) compileCommonContext(
 	return c, nil
 }
 
-func (c *commonTLSContext) subscribeToSDSSecret(path string, sds *tlsv3.SdsSecretConfig) (*currentSecretHolder, error) {
+func (c *commonTLSContext) subscribeToSDSSecret(path string, sds *tlsv3.SdsSecretConfig) (*secretHolder, error) {
 	if sds.GetName() == "" {
 		return nil, fieldErrorf(path, "must not be empty")
 	}
-	return c.store.getOrCreateEntry(sds.GetName(), true), nil
+	return c.store.ensure(sds.GetName(), true), nil
 }
 
 func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*validationContextProvider, error) {
@@ -148,22 +148,21 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 	case nil:
 		return nil, nil
 	case *tlsv3.CommonTlsContext_ValidationContext:
-		ref.fieldPath, ref.defaultValidationContext = commonTLSContextFieldPath+".validation_context",
-			t.ValidationContext
+		ref.fieldPath, ref.defaults = commonContextPath+".validation_context", t.ValidationContext
 	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
-		ref.fieldPath, sds = commonTLSContextFieldPath+".validation_context_sds_secret_config",
+		ref.fieldPath, sds = commonContextPath+".validation_context_sds_secret_config",
 			t.ValidationContextSdsSecretConfig
 	case *tlsv3.CommonTlsContext_CombinedValidationContext:
-		ref.fieldPath = commonTLSContextFieldPath + ".combined_validation_context.default_validation_context"
-		ref.defaultValidationContext = t.CombinedValidationContext.GetDefaultValidationContext()
+		ref.fieldPath = commonContextPath + ".combined_validation_context.default_validation_context"
+		ref.defaults = t.CombinedValidationContext.GetDefaultValidationContext()
 		sds = t.CombinedValidationContext.GetValidationContextSdsSecretConfig()
 		if sds == nil {
-			return nil, fieldErrorf(commonTLSContextFieldPath+
+			return nil, fieldErrorf(commonContextPath+
 				".combined_validation_context.validation_context_sds_secret_config",
 				"is missing")
 		}
 	default:
-		return nil, fieldErrorf(commonTLSContextFieldPath+".validation_context_type", "%T is not supported", t)
+		return nil, fieldErrorf(commonContextPath+".validation_context_type", "%T is not supported", t)
 	}
 	if sds != nil {
 		e, err := c.subscribeToSDSSecret(ref.fieldPath+".name", sds)
@@ -174,7 +173,7 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 		return ref, ref.checkDefaultValidationContext()
 	}
 	var err error
-	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultValidationContext); err != nil {
+	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaults); err != nil {
 		return nil, err
 	}
 	if !ref.staticVerifier.hasCAOrPin() {
@@ -189,22 +188,22 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 // arrives, instead of at the first handshake. A missing trusted_ca is accepted,
 // because the SDS secret may supply it.
 func (r *validationContextProvider) checkDefaultValidationContext() error {
-	if r.defaultValidationContext == nil {
+	if r.defaults == nil {
 		return nil
 	}
-	probe := proto.Clone(r.defaultValidationContext).(*tlsv3.CertificateValidationContext)
+	probe := proto.Clone(r.defaults).(*tlsv3.CertificateValidationContext)
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
 	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
 		return err
 	}
-	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaultValidationContext)
+	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaults)
 }
 
-// CheckSecretsAvailable returns nil if all secrets of the context are
-// available. Otherwise it returns the errors of the unavailable secrets. All
-// handshakes with the context fail until it is ready.
-func (c *commonTLSContext) CheckSecretsAvailable() error {
+// CheckSecrets returns nil if all secrets of the context are available.
+// Otherwise it returns the errors of the unavailable secrets. All handshakes
+// with the context fail until it is ready.
+func (c *commonTLSContext) CheckSecrets() error {
 	var errs []error
 	for _, cert := range c.certificateSecrets {
 		_, err := cert.certificate()

@@ -166,7 +166,7 @@ func runSourceUntilTestEnds(t *testing.T, src CertificateSource, store *SecretSt
 
 func workloadCertSerialNumber(s *SecretStore) string {
 	for _, sec := range s.Secrets() {
-		if sec.Name == WorkloadCertSecretName && len(sec.Chain) > 0 {
+		if sec.Name == WorkloadSecret && len(sec.Chain) > 0 {
 			return sec.Chain[0].SerialNumber.String()
 		}
 	}
@@ -180,7 +180,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		s.source.outputDir = resolveOutputDir(SourceConfig{RootDir: root, OutputDir: "out"})
 		store := runSourceUntilTestEnds(t, s.source, s.store)
 		testutil.WaitFor(t, "first certificate", func() bool {
-			return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
+			return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 		})
 
 		ca.mu.Lock()
@@ -198,7 +198,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 		peer := newWorkloadStore(t, ca.ca, clientID)
 		server := newHBONEServerContext(t, store)
 		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-			`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
+			`{`+hboneCommonContextJSON+`}`))).Config(ConnOptions{})
 		srv1, cli1, srvErr, _ := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
@@ -230,7 +230,7 @@ func TestCertificateIsIssuedAndRotated(t *testing.T) {
 				t.Errorf("Stat() of %s in OUTPUT_CERTS: error = %v, want a file with mode 0600", f, err)
 			}
 		}
-		if exp, ok := store.Status(WorkloadCertSecretName).Expiry(); !ok || time.Until(exp) > 3*time.Second {
+		if exp, ok := store.Status(WorkloadSecret).Expiry(); !ok || time.Until(exp) > 3*time.Second {
 			t.Errorf("Expiry() = %v, %v, want within 3s", exp, ok)
 		}
 	})
@@ -246,7 +246,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		start := time.Now()
 		store := runSourceUntilTestEnds(t, s.source, s.store)
 		testutil.WaitFor(t, "certificate after two retriable errors", func() bool {
-			return store.Ready(WorkloadCertSecretName)
+			return store.Ready(WorkloadSecret)
 		})
 		if d := time.Since(start); d < 250*time.Millisecond || d > 500*time.Millisecond {
 			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
@@ -265,12 +265,12 @@ func TestFailedRenewalKeepsCertificate(t *testing.T) {
 		// Not retriable, so Run's loop retries.
 		ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")}
 		store := runSourceUntilTestEnds(t, s.source, s.store)
-		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertSecretName) })
+		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadSecret) })
 		first := workloadCertSerialNumber(store)
 		ca.withLock(func() { ca.expectedToken = "changed" })
 		n := ca.requestCount()
 		testutil.WaitFor(t, "refused renewals", func() bool { return ca.requestCount() > n+1 })
-		if workloadCertSerialNumber(store) != first || !store.Ready(WorkloadCertSecretName) {
+		if workloadCertSerialNumber(store) != first || !store.Ready(WorkloadSecret) {
 			t.Error("a failed renewal lost the old certificate")
 		}
 		ca.withLock(func() { ca.expectedToken = "token-1" })
@@ -302,7 +302,7 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 	ca.withLock(func() { ca.chainOverride, ca.ttl = nil, -time.Second })
 	_, err := src.renew(t.Context(), store)
 	wantError(t, err, "check for clock skew")
-	if store.Ready(WorkloadCertSecretName) {
+	if store.Ready(WorkloadSecret) {
 		t.Error("the store is ready after an invalid response, want not ready")
 	}
 }
@@ -327,7 +327,7 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		writeFile(t, ca.ca.issueCRL(t), cfg.RootDir, istiodCRLFile)
 		store := runSource(t, cfg)
 		testutil.WaitFor(t, name+": certificate", func() bool {
-			return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
+			return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 		})
 		server := newHBONEServerContext(t, store)
 		_, _, err, _ := runHandshake(t, server.Config(), client)
@@ -374,7 +374,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 }
 
 func TestRenewalDelay(t *testing.T) {
-	c := &csrSource{CSRConfig: CSRConfig{RenewalGraceRatio: 0.5, RenewalGraceRatioJitter: 0.01}}
+	c := &csrSource{CSRConfig: CSRConfig{RenewalGraceRatio: 0.5, GraceJitter: 0.01}}
 	now := time.Now()
 	for range 1000 {
 		d := c.renewalDelay(now, now.Add(24*time.Hour))

@@ -34,7 +34,7 @@ var systemBundlePaths = []string{
 // files change. If loading fails, the last good version is kept, or the secret
 // stays not ready if there is none. The next change to the files causes another
 // attempt.
-func (s *SecretStore) watchFileSecret(e *currentSecretHolder) {
+func (s *SecretStore) watchFileSecret(e *secretHolder) {
 	paths, err := fileSecretPaths(e.name)
 	if err != nil {
 		e.notReadyErr.Store(&err)
@@ -76,7 +76,7 @@ func fileSecretPaths(name string) ([]string, error) {
 	return []string{cert, key}, nil
 }
 
-func (s *SecretStore) loadFileSecret(e *currentSecretHolder, paths []string) error {
+func (s *SecretStore) loadFileSecret(e *secretHolder, paths []string) error {
 	if e.name == systemRootsName {
 		for _, p := range paths {
 			if pem, err := readSecretFile(s.rootDir, p); err == nil {

@@ -75,7 +75,7 @@ func (f *fileSource) load(store *SecretStore) error {
 		}
 	}
 	if f.credentialsToLoad.includesKeyPair {
-		if err := store.SetWorkloadCertificate(files[0], files[1]); err != nil {
+		if err := store.SetWorkloadCert(files[0], files[1]); err != nil {
 			return err
 		}
 	}

@@ -112,11 +112,11 @@ func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 		},
 	} {
 		context := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`)))
-		wantError(t, context.CheckSecretsAvailable(), c.err)
+		wantError(t, context.CheckSecrets(), c.err)
 		chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 		_, _, _, err := runHandshake(t, &tls.Config{
 			Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-		}, context.Config(PerConnectionTLSOptions{}))
+		}, context.Config(ConnOptions{}))
 		wantError(t, err, c.err)
 	}
 }
@@ -152,7 +152,7 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, common+`}}`)))
 	// The second scheme matches neither certificate.
 	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} {
-		c, err := client.Config(PerConnectionTLSOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
+		c, err := client.Config(ConnOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
 			Version: tls.VersionTLS13, SignatureSchemes: schemes,
 		})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
@@ -168,22 +168,22 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
 		`{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
 	for _, o := range []struct {
-		PerConnectionTLSOptions
+		ConnOptions
 		name string
 	}{
-		{PerConnectionTLSOptions{}, "cluster.example"},
-		{PerConnectionTLSOptions{HostName: "host.example"}, "host.example"},
-		{PerConnectionTLSOptions{HostName: "host.example", SNI: "client.example"}, "client.example"},
+		{ConnOptions{}, "cluster.example"},
+		{ConnOptions{HostName: "host.example"}, "host.example"},
+		{ConnOptions{HostName: "host.example", SNI: "client.example"}, "client.example"},
 	} {
-		if cfg := c.Config(o.PerConnectionTLSOptions); cfg.ServerName != o.name || strings.Join(cfg.NextProtos, " ") != "h2" {
+		if cfg := c.Config(o.ConnOptions); cfg.ServerName != o.name || strings.Join(cfg.NextProtos, " ") != "h2" {
 			t.Errorf("Config(%+v): server name, ALPN = %q, %q, want %q, h2",
-				o.PerConnectionTLSOptions, cfg.ServerName, cfg.NextProtos, o.name)
+				o.ConnOptions, cfg.ServerName, cfg.NextProtos, o.name)
 		}
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leafSpec{dns: []string{"a.example"}})
 	_, _, _, err := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-	}, c.Config(PerConnectionTLSOptions{ExpectedServerNames: []string{"a.example"}}))
+	}, c.Config(ConnOptions{ExpectedServerNames: []string{"a.example"}}))
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
@@ -218,13 +218,13 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		},
 	} {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
-		if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
+		if a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
 			!a[0].Equal(ca.cert) {
 			t.Errorf("%s: the trusted roots changed, want the old ones kept", c.context)
 		}
 	}
 	wantError(t, applyRootsSecret(s, validation(`{"trusted_ca": {"inline_string": `+quoteJSON(next.pem)+`}}`)), "")
-	if a := s.getOrCreateEntry(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
+	if a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
 		!a[0].Equal(next.cert) {
 		t.Error("the new roots are not in use, want them applied")
 	}

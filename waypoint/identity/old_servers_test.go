@@ -56,7 +56,7 @@ func (s *oldServer) handshake(t *testing.T, names string, leaf []byte, suite uin
 	_, _, _, err = runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{leaf}, PrivateKey: s.key}},
 		CipherSuites: []uint16{suite},
-	}, client.Config(PerConnectionTLSOptions{}))
+	}, client.Config(ConnOptions{}))
 	return err
 }
 

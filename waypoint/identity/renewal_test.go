@@ -93,7 +93,7 @@ func TestSourceKeepsWaitingForSlowCA(t *testing.T) {
 		advanceTime(time.Millisecond)
 		wantLines(t, &s.log, "waiting for the CA to sign the certificate…10m0s")
 		advanceTime(55 * time.Second)
-		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
+		wantError(t, s.store.SecretError(WorkloadSecret), "")
 		if n := s.ca.requestCount(); n != 1 {
 			t.Errorf("%d requests, want one", n)
 		}
@@ -112,7 +112,7 @@ func TestUnresponsiveCAIsRetried(t *testing.T) {
 		synctest.Wait()
 		s.ca.withLock(func() { s.ca.responseDelay = 0 })
 		advanceTime(11 * time.Minute)
-		wantError(t, s.store.SecretError(WorkloadCertSecretName), "")
+		wantError(t, s.store.SecretError(WorkloadSecret), "")
 		if got := s.observedAttempts(); len(got) != 2 || got[0].latency != 10*time.Minute {
 			t.Errorf("attempts = %v, want two, the first of 10 minutes", got)
 		}
@@ -199,7 +199,7 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
 			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", RenewalGraceRatio: ratio,
-			RenewalGraceRatioJitter: jitter,
+			GraceJitter: jitter,
 		}}))
 		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}
@@ -245,7 +245,7 @@ func TestCertificateRequestLogging(t *testing.T) {
 		wantLines(t, &s.log, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you",
 			"failed to get a workload certificate…failures=2",
 			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID,
-				findSecretStatus(s.store, WorkloadCertSecretName).Chain[0].SerialNumber))
+				findSecretStatus(s.store, WorkloadSecret).Chain[0].SerialNumber))
 	})
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.identityOverride = clientID })
@@ -365,7 +365,7 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 		runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 			s.ca.withLock(func() { s.ca.rootsOverride = &roots })
 			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
-			if s.store.Ready(WorkloadCertSecretName) {
+			if s.store.Ready(WorkloadSecret) {
 				t.Errorf("the certificate is in use with the roots %q, want it rejected", roots)
 			}
 		})

@@ -53,8 +53,8 @@ func (s *sdsSource) Run(ctx context.Context, store *SecretStore) error {
 	client := secretv3.NewSecretDiscoveryServiceClient(conn)
 	var streams sync.WaitGroup
 	for name, apply := range map[string]func(*tlsv3.Secret) error{
-		WorkloadCertSecretName: func(in *tlsv3.Secret) error { return applyCertificateSecret(store, in) },
-		TrustBundleSecretName:  func(in *tlsv3.Secret) error { return applyRootsSecret(store, in) },
+		WorkloadSecret:        func(in *tlsv3.Secret) error { return applyCertificateSecret(store, in) },
+		TrustBundleSecretName: func(in *tlsv3.Secret) error { return applyRootsSecret(store, in) },
 	} {
 		streams.Go(func() {
 			for failures := 0; ctx.Err() == nil; failures++ {
@@ -149,7 +149,7 @@ func applyCertificateSecret(store *SecretStore, in *tlsv3.Secret) error {
 	if err != nil {
 		return err
 	}
-	return store.SetWorkloadCertificate(chain, key)
+	return store.SetWorkloadCert(chain, key)
 }
 
 // applyRootsSecret stores the trust bundle from an SDS secret. The secret holds

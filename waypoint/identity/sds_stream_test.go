@@ -50,7 +50,7 @@ func (a *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 		return err
 	}
 	n := len(a.streamEndCodes)
-	if slices.Contains(request.GetResourceNames(), WorkloadCertSecretName) {
+	if slices.Contains(request.GetResourceNames(), WorkloadSecret) {
 		a.mu.Lock()
 		n, a.requestTimes = len(a.requestTimes), append(a.requestTimes, time.Now())
 		a.mu.Unlock()
@@ -84,7 +84,7 @@ func TestSDSReconnectDelays(t *testing.T) {
 			{codes.Internal, backoffRange(1), `Internal desc = no"`},
 		}
 		chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
-		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadCertSecretName, chain, key)}
+		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadSecret, chain, key)}
 		var logged []string
 		for _, s := range steps {
 			a.streamEndCodes, logged = append(a.streamEndCodes, s.end), append(logged, s.log)
@@ -102,7 +102,7 @@ func TestSDSReconnectDelays(t *testing.T) {
 		wantError(t, (&sdsSource{socketPath: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
 		wantError(t, (&sdsSource{socketPath: "/socket", log: log.Logger(), dialOptions: options}).Run(ctx, store),
 			"context canceled")
-		wantError(t, store.SecretError(WorkloadCertSecretName), "")
+		wantError(t, store.SecretError(WorkloadSecret), "")
 		wantLines(t, &log, logged...)
 		a.mu.Lock()
 		defer a.mu.Unlock()

@@ -192,12 +192,12 @@ func TestSPIRECertificateRotation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return newCertificateSecret(WorkloadCertSecretName, chain, key), pair.Leaf.SerialNumber.String()
+		return newCertificateSecret(WorkloadSecret, chain, key), pair.Leaf.SerialNumber.String()
 	}
 	serves := func(serial string) {
 		t.Helper()
 		testutil.WaitFor(t, "certificate "+serial, func() bool {
-			e := store.getOrCreateEntry(WorkloadCertSecretName, true).current.Load()
+			e := store.ensure(WorkloadSecret, true).current.Load()
 			return store.SecretError(TrustBundleSecretName) == nil && e != nil &&
 				e.Chain[0].SerialNumber.String() == serial
 		})
@@ -211,7 +211,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	a.setSecrets(second, roots)
 	serves(serial)
 	// An unusable secret is rejected, and the previous one stays active.
-	a.setSecrets(newCertificateSecret(WorkloadCertSecretName, []byte("nonsense"), nil), roots)
+	a.setSecrets(newCertificateSecret(WorkloadSecret, []byte("nonsense"), nil), roots)
 	third, next := issue()
 	end() // restart the agent
 	serves(serial)
@@ -222,7 +222,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 		_, version, _ := a.snapshot()
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		return a.ackedVersions[WorkloadCertSecretName] == version && a.ackedVersions[TrustBundleSecretName] == version
+		return a.ackedVersions[WorkloadSecret] == version && a.ackedVersions[TrustBundleSecretName] == version
 	})
 	if len(a.protocolErrors) > 0 {
 		t.Error(a.protocolErrors)
@@ -231,7 +231,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	// The roots of a trust domain are valid only for the identities of that
 	// domain.
 	v := testutil.Must((&validationContextProvider{
-		rootDir: dir, secretEntry: store.getOrCreateEntry(TrustBundleSecretName, true),
+		rootDir: dir, secretEntry: store.ensure(TrustBundleSecretName, true),
 	}).currentVerifier())
 	for _, c := range []struct {
 		by   *testCA

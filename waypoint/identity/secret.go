@@ -17,8 +17,8 @@ import (
 // These are the SDS names of the two secrets that this process provides itself.
 // istiod refers to them in every HBONE TLS context.
 const (
-	WorkloadCertSecretName = "default"
-	TrustBundleSecretName  = "ROOTCA"
+	WorkloadSecret        = "default"
+	TrustBundleSecretName = "ROOTCA"
 )
 
 // redactedBytes is the placeholder that replaces sensitive data in config

@@ -49,7 +49,7 @@ func (s *SecretStore) Status(name string) SecretStatus {
 	e := s.entries[name]
 	s.mu.Unlock()
 	if e == nil {
-		e = &currentSecretHolder{name: name}
+		e = &secretHolder{name: name}
 	}
 	return e.status()
 }
@@ -69,7 +69,7 @@ func (s *SecretStore) Secrets() (out []SecretStatus) {
 	return out
 }
 
-func (e *currentSecretHolder) status() SecretStatus {
+func (e *secretHolder) status() SecretStatus {
 	sec, err := e.load()
 	if err != nil {
 		return SecretStatus{

@@ -52,14 +52,14 @@ type SecretStore struct {
 
 	// mu serializes writers. Readers use secretEntry.current without a lock.
 	mu              sync.Mutex
-	entries         map[string]*currentSecretHolder
+	entries         map[string]*secretHolder
 	subscribers     map[*func(name string)]bool // a set
 	rootCertSources rootCertSources
 }
 
-// A currentSecretHolder holds the current version of one named secret. It lives
-// as long as its [SecretStore], so TLS contexts can keep a pointer to it.
-type currentSecretHolder struct {
+// A secretHolder holds the current version of one named secret. It lives as
+// long as its [SecretStore], so TLS contexts can keep a pointer to it.
+type secretHolder struct {
 	name                string
 	current             atomic.Pointer[secretVersion]
 	isNeededByTLSConfig atomic.Bool
@@ -82,7 +82,7 @@ func NewStore(o StoreOptions) *SecretStore {
 	return &SecretStore{
 		rootDir: cmp.Or(o.RootDir, "."), log: log, now: o.Now,
 		watcher:     newFileWatcher(cmp.Or(o.FileReloadDebounce, 100*time.Millisecond), log),
-		entries:     map[string]*currentSecretHolder{},
+		entries:     map[string]*secretHolder{},
 		subscribers: map[*func(string)]bool{},
 	}
 }
@@ -90,13 +90,13 @@ func NewStore(o StoreOptions) *SecretStore {
 // Close stops watching files. The stored secrets remain readable.
 func (s *SecretStore) Close() { s.watcher.close() }
 
-// getOrCreateEntry returns the entry for the named secret, creating it if
-// necessary. If required is true, it also marks the secret as needed by a TLS
-// context. The first time that happens for a file-based secret, the store loads
-// its files and starts watching them.
-func (s *SecretStore) getOrCreateEntry(name string, required bool) *currentSecretHolder {
+// ensure returns the entry for the named secret, creating it if necessary. If
+// required is true, it also marks the secret as needed by a TLS context. The
+// first time that happens for a file-based secret, the store loads its files
+// and starts watching them.
+func (s *SecretStore) ensure(name string, required bool) *secretHolder {
 	s.mu.Lock()
-	e := s.getOrCreateEntryLocked(name)
+	e := s.ensureLocked(name)
 	first := required && !e.isNeededByTLSConfig.Swap(true)
 	s.mu.Unlock()
 	if first && isFileSecret(name) {
@@ -105,10 +105,10 @@ func (s *SecretStore) getOrCreateEntry(name string, required bool) *currentSecre
 	return e
 }
 
-func (s *SecretStore) getOrCreateEntryLocked(name string) *currentSecretHolder {
+func (s *SecretStore) ensureLocked(name string) *secretHolder {
 	e := s.entries[name]
 	if e == nil {
-		e = &currentSecretHolder{name: name}
+		e = &secretHolder{name: name}
 		s.entries[name] = e
 	}
 	return e
@@ -118,9 +118,9 @@ func (s *SecretStore) getOrCreateEntryLocked(name string) *currentSecretHolder {
 // and watches a file-based secret, and [SecretStore.Secrets] lists the secret
 // even before it arrives. Compiling a TLS context marks all of its secrets as
 // required.
-func (s *SecretStore) MarkSecretRequired(name string) { s.getOrCreateEntry(name, true) }
+func (s *SecretStore) MarkSecretRequired(name string) { s.ensure(name, true) }
 
-func (e *currentSecretHolder) load() (*secretVersion, error) {
+func (e *secretHolder) load() (*secretVersion, error) {
 	if sec := e.current.Load(); sec != nil {
 		return sec, nil
 	}
@@ -163,7 +163,7 @@ func (s *SecretStore) notifySecretChanged(name string) {
 // instead of receiving it over xDS. Istio's agent serves the same names from
 // its SDS socket.
 func isLocalSecret(name string) bool {
-	return name == WorkloadCertSecretName || name == TrustBundleSecretName || isFileSecret(name)
+	return name == WorkloadSecret || name == TrustBundleSecretName || isFileSecret(name)
 }
 
 // SetXDSSecret stores a secret that was pushed over xDS. On error, the previous
@@ -183,7 +183,7 @@ func (s *SecretStore) SetXDSSecret(name, version string, sec *tlsv3.Secret) erro
 // the named secret. It notifies subscribers unless the secret is unchanged.
 func (s *SecretStore) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
-	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
+	if err == nil && s.ensure(name, false).set(sec) {
 		s.notifySecretUpdated(sec)
 	}
 	return err
@@ -198,7 +198,7 @@ func (s *SecretStore) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return
 	}
-	e := s.getOrCreateEntry(name, false)
+	e := s.ensure(name, false)
 	removedErr := errors.New("removed by the control plane")
 	e.notReadyErr.Store(&removedErr)
 	if e.current.Load() != nil {
@@ -229,7 +229,7 @@ func (s *SecretStore) notifySecretUpdated(sec *secretVersion) {
 	s.notifySecretChanged(sec.Name)
 }
 
-func (e *currentSecretHolder) set(sec *secretVersion) (changed bool) {
+func (e *secretHolder) set(sec *secretVersion) (changed bool) {
 	old := e.current.Load()
 	if old != nil && old.Version == sec.Version && old.certDigest == sec.certDigest &&
 		proto.Equal(old.Secret, sec.Secret) {
@@ -240,19 +240,19 @@ func (e *currentSecretHolder) set(sec *secretVersion) (changed bool) {
 	return true
 }
 
-// SetWorkloadCertificate replaces the workload certificate ("default") with a
-// PEM chain, leaf first, and its private key. On error, the previous
-// certificate is kept.
-func (s *SecretStore) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
-	return s.setSecret(WorkloadCertSecretName, computeSecretVersionHash(chainPEM),
-		newCertificateSecret(WorkloadCertSecretName, chainPEM, keyPEM))
+// SetWorkloadCert replaces the workload certificate ("default") with a PEM
+// chain, leaf first, and its private key. On error, the previous certificate is
+// kept.
+func (s *SecretStore) SetWorkloadCert(chainPEM, keyPEM []byte) error {
+	return s.setSecret(WorkloadSecret, computeSecretVersionHash(chainPEM),
+		newCertificateSecret(WorkloadSecret, chainPEM, keyPEM))
 }
 
 // sortedEntries returns all entries of the store, sorted by name.
-func (s *SecretStore) sortedEntries() []*currentSecretHolder {
+func (s *SecretStore) sortedEntries() []*secretHolder {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.SortedFunc(maps.Values(s.entries), func(a, b *currentSecretHolder) int {
+	return slices.SortedFunc(maps.Values(s.entries), func(a, b *secretHolder) int {
 		return strings.Compare(a.name, b.name)
 	})
 }

@@ -197,7 +197,7 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	}
 	store := runSource(t, SourceConfig{RootDir: dir})
 	testutil.WaitFor(t, "mounted certificate", func() bool {
-		return store.Ready(WorkloadCertSecretName) && store.Ready(TrustBundleSecretName)
+		return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 	})
 	first := workloadCertSerialNumber(store)
 	fill("..v2")
@@ -213,7 +213,7 @@ func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s.Close()
 	s.Close() // closing twice is allowed
 	<-s.watcher.done
-	if !s.Ready(WorkloadCertSecretName) {
+	if !s.Ready(WorkloadSecret) {
 		t.Error("Ready() after Close = false, want the secrets kept")
 	}
 }

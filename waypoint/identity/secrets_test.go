@@ -106,8 +106,8 @@ func TestXDSRemovesOnlyXDSSecrets(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log testutil.Buffer
 	s := NewStore(StoreOptions{Log: log.Logger()})
-	s.MarkXDSSecretRemoved(WorkloadCertSecretName)
-	wantError(t, s.SecretError(WorkloadCertSecretName), "not received yet")
+	s.MarkXDSSecretRemoved(WorkloadSecret)
+	wantError(t, s.SecretError(WorkloadSecret), "not received yet")
 	s.MarkXDSSecretRemoved("never sent")
 	wantError(t, s.SecretError("never sent"), "removed by the control plane")
 	wantLines(t, &log)
@@ -203,7 +203,7 @@ func TestTrustBundleFollowsInputUpdates(t *testing.T) {
 	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
 		v := testutil.Must((&validationContextProvider{
-			secretEntry: s.getOrCreateEntry(TrustBundleSecretName, false),
+			secretEntry: s.ensure(TrustBundleSecretName, false),
 		}).currentVerifier())
 		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth,
 			time.Now(), nil, nil), want)

@@ -45,7 +45,7 @@ func (s *SecretStore) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext
 	c := &ServerContext{commonTLSContext: *base, requireSNI: ctx.GetRequireSni().GetValue()}
 	switch {
 	case len(c.certificateSecrets) == 0:
-		return nil, fieldErrorf(commonTLSContextFieldPath+".tls_certificate_sds_secret_configs",
+		return nil, fieldErrorf(commonContextPath+".tls_certificate_sds_secret_configs",
 			"a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
 		return nil, fieldErrorf("require_client_certificate",
@@ -55,7 +55,7 @@ func (s *SecretStore) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext
 			"requires a validation context with trusted_ca, because an unverified certificate does not prove "+
 				"an identity")
 	case !slices.Contains(c.alpn, hboneALPN):
-		return nil, fieldErrorf(commonTLSContextFieldPath+".alpn_protocols", "must contain %q, but is %q",
+		return nil, fieldErrorf(commonContextPath+".alpn_protocols", "must contain %q, but is %q",
 			hboneALPN, c.alpn)
 	}
 	c.config = c.params.baseConfig(c.alpn)
@@ -80,7 +80,7 @@ func (c *ServerContext) Config() *tls.Config { return c.config }
 // checkClientHello returns an error if the context is not ready or hello lacks
 // the required SNI or ALPN protocol. It runs before any expensive computation.
 func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
-	if err := c.CheckSecretsAvailable(); err != nil {
+	if err := c.CheckSecrets(); err != nil {
 		return err
 	}
 	if c.requireSNI && hello.ServerName == "" {

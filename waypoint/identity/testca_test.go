@@ -229,7 +229,7 @@ func newWorkloadStore(t testing.TB, ca *testCA, id string) *SecretStore {
 	s := NewStore(StoreOptions{RootDir: t.TempDir()})
 	t.Cleanup(s.Close)
 	chain, key := ca.issue(t, leafSpec{uris: []string{id}})
-	if err := s.SetWorkloadCertificate(chain, key); err != nil {
+	if err := s.SetWorkloadCert(chain, key); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.SetTrustAnchors(ca.pem); err != nil {

@@ -38,7 +38,7 @@ const secretWaitTimeout = 5 * time.Second
 // returns an error if they are still missing. Without the wait, crypto/tls
 // would fail the handshake with an "internal error" alert.
 func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
-	if ctx.CheckSecretsAvailable() == nil {
+	if ctx.CheckSecrets() == nil {
 		return nil
 	}
 	changed := make(chan struct{}, 1)
@@ -51,7 +51,7 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	timeout := time.After(secretWaitTimeout)
 	for {
 		// Check after subscribing, so that the last change cannot be missed.
-		err := ctx.CheckSecretsAvailable()
+		err := ctx.CheckSecrets()
 		if err == nil {
 			return nil
 		}

@@ -72,7 +72,7 @@ func TestWaitForSecrets(t *testing.T) {
 				server := newHBONEServerContext(t, s)
 				chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
 				defer time.AfterFunc(c.certificate, func() {
-					testutil.Must(0, s.SetWorkloadCertificate(chain, key))
+					testutil.Must(0, s.SetWorkloadCert(chain, key))
 				}).Stop()
 				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetTrustAnchors(ca.pem)) }).Stop()
 				synctest.Wait()
@@ -98,7 +98,7 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 		"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": ["h2"]}, "require_client_certificate": true}`)))
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
 	for most, cfg := range map[uint16]*tls.Config{
-		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(PerConnectionTLSOptions{}),
+		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnOptions{}),
 	} {
 		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled ||
 			!cfg.DynamicRecordSizingDisabled {
@@ -106,7 +106,7 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 				cfg, tls.VersionName(most))
 		}
 	}
-	for _, name := range []string{WorkloadCertSecretName, TrustBundleSecretName} {
+	for _, name := range []string{WorkloadSecret, TrustBundleSecretName} {
 		if !findSecretStatus(s, name).Warming {
 			t.Errorf("secret %s is not warming, want it warming", name)
 		}
@@ -119,7 +119,7 @@ const fipsParamsJSON = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
 // AES-GCM suites with ECDHE.
 func TestCompliancePolicyCipherSuites(t *testing.T) {
 	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t,
-		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(PerConnectionTLSOptions{})
+		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnOptions{})
 	want := []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -142,7 +142,7 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	const bySNI = `, "auto_sni_san_validation": true`
 	for name, c := range map[string]struct {
 		common, rest string
-		o            PerConnectionTLSOptions
+		o            ConnOptions
 		none         bool // the server presents no certificate
 		err          string
 	}{
@@ -168,18 +168,18 @@ func TestClientContextVerifiesServer(t *testing.T) {
 		"no SNI, so the matchers count": {
 			common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`,
 		},
-		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: PerConnectionTLSOptions{SNI: "a.example"}},
+		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: ConnOptions{SNI: "a.example"}},
 		"the host is not the SNI unasked": {
-			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: PerConnectionTLSOptions{HostName: "b.example"},
+			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnOptions{HostName: "b.example"},
 		},
 		"one of several hosts": {
-			common: trusted, o: PerConnectionTLSOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
+			common: trusted, o: ConnOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
 		},
 		"a hash does not vouch for the SNI": {
-			common: pinned, rest: bySNI, o: PerConnectionTLSOptions{SNI: "a.example"}, err: "without trusted_ca",
+			common: pinned, rest: bySNI, o: ConnOptions{SNI: "a.example"}, err: "without trusted_ca",
 		},
 		"a hash does not vouch for the host": {
-			common: pinned, o: PerConnectionTLSOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
+			common: pinned, o: ConnOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -248,7 +248,7 @@ func TestClientCertificateSelection(t *testing.T) {
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
 		`{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
 	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
-		return client.Config(PerConnectionTLSOptions{}).GetClientCertificate(
+		return client.Config(ConnOptions{}).GetClientCertificate(
 			&tls.CertificateRequestInfo{
 				Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject},
 			})
@@ -274,7 +274,7 @@ func TestClientCertificateSelection(t *testing.T) {
 	server := &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert,
 	}
-	srv, cli, _, err := runHandshake(t, server, without.Config(PerConnectionTLSOptions{}))
+	srv, cli, _, err := runHandshake(t, server, without.Config(ConnOptions{}))
 	wantError(t, err, "")
 	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 ||
 		without.AuthenticatedPeer(&cs).LocalURISAN != "" {

@@ -16,9 +16,9 @@ type tlsParams struct {
 	// are not configurable.
 	cipherSuites []uint16
 	curves       []tls.CurveID
-	// complianceAllowedSuites, if set, lists the suites that may be negotiated.
-	// A connection with any other suite is closed.
-	complianceAllowedSuites []uint16
+	// compliantSuites, if set, lists the suites that may be negotiated. A
+	// connection with any other suite is closed.
+	compliantSuites []uint16
 }
 
 // defaultCurves lists the TLS key exchange curves that are used unless
@@ -102,14 +102,14 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
-		if out.curves = resolveCipherOrCurveNames(curvesByName, names); len(out.curves) == 0 {
+		if out.curves = resolveNames(curvesByName, names); len(out.curves) == 0 {
 			return out, fieldErrorf(tlsParamsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}
 	// A "[A|B]" group means equal preference. Go treats the whole list that
 	// way, so the groups can be flattened.
 	if list := p.GetCipherSuites(); len(list) > 0 {
-		out.cipherSuites = resolveCipherOrCurveNames(cipherSuitesByName,
+		out.cipherSuites = resolveNames(cipherSuitesByName,
 			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
 		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
 			return out, fieldErrorf(tlsParamsFieldPath+".cipher_suites", "none of %q is available", list)
@@ -123,10 +123,10 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	return out, nil
 }
 
-// resolveCipherOrCurveNames looks up each of the given cipher suite or curve
-// names in a map of supported values, and returns the values found. Unsupported
-// names are skipped, so they are not offered in handshakes.
-func resolveCipherOrCurveNames[T any](all map[string]T, names []string) (out []T) {
+// resolveNames looks up each of the given cipher suite or curve names in a map
+// of supported values, and returns the values found. Unsupported names are
+// skipped, so they are not offered in handshakes.
+func resolveNames[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
 			out = append(out, id)
@@ -148,7 +148,7 @@ func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_ComplianceP
 		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
 	}
 	o.minVersion = max(o.minVersion, tls.VersionTLS12)
-	o.complianceAllowedSuites = aesGCMSuites
+	o.compliantSuites = aesGCMSuites
 	if len(o.cipherSuites) == 0 {
 		o.cipherSuites = aesGCMSuites[2:]
 	}
@@ -185,7 +185,7 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 // the compliance policy forbids. crypto/tls cannot be configured to avoid all
 // such suites.
 func (o *tlsParams) checkNegotiatedCipherSuite(cs *tls.ConnectionState) error {
-	if len(o.complianceAllowedSuites) > 0 && !slices.Contains(o.complianceAllowedSuites, cs.CipherSuite) {
+	if len(o.compliantSuites) > 0 && !slices.Contains(o.compliantSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",
 			tls.CipherSuiteName(cs.CipherSuite))
 	}

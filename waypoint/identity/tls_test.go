@@ -143,7 +143,7 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 					return nil, nil
 				},
 			}
-			srv, cli, _, cliErr := runHandshake(t, server, client.Config(PerConnectionTLSOptions{}))
+			srv, cli, _, cliErr := runHandshake(t, server, client.Config(ConnOptions{}))
 			wantError(t, cliErr, tc.err)
 			if sni != "" {
 				t.Errorf("SNI = %q, want none for HBONE", sni)
@@ -168,7 +168,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	server := newHBONEServerContext(t, s)
 	peer := newWorkloadStore(t, ca, clientID)
 	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-		`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
+		`{`+hboneCommonContextJSON+`}`))).Config(ConnOptions{})
 
 	srv1, cli1, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -178,7 +178,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	// Both the certificate and the root change.
 	ca2 := newTestCA(t, "mesh 2", nil)
 	chain, key := ca2.issue(t, leafSpec{uris: []string{waypointID}})
-	wantError(t, s.SetWorkloadCertificate(chain, key), "")
+	wantError(t, s.SetWorkloadCert(chain, key), "")
 	wantError(t, peer.SetExtraTrustAnchors([]string{string(ca2.pem)}), "")
 
 	_, cli2, srvErr, cliErr := runHandshake(t, server.Config(), client)
@@ -204,20 +204,20 @@ func TestNotReadyFailsClosed(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	peer := newWorkloadStore(t, ca, clientID)
 	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
-		`{`+hboneCommonContextJSON+`}`))).Config(PerConnectionTLSOptions{})
+		`{`+hboneCommonContextJSON+`}`))).Config(ConnOptions{})
 	s := NewStore(StoreOptions{})
 	server := newHBONEServerContext(t, s)
 	_, _, srvErr, _ := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, `secret "default" is not ready: not received yet`)
 
 	chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
-	wantError(t, s.SetWorkloadCertificate(chain, key), "")
+	wantError(t, s.SetWorkloadCert(chain, key), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, `secret "ROOTCA" is not ready`)
-	wantError(t, server.CheckSecretsAvailable(), `secret "ROOTCA" is not ready`)
+	wantError(t, server.CheckSecrets(), `secret "ROOTCA" is not ready`)
 
 	wantError(t, s.SetTrustAnchors(ca.pem), "")
-	wantError(t, server.CheckSecretsAvailable(), "")
+	wantError(t, server.CheckSecrets(), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
 }
@@ -234,7 +234,7 @@ func TestClientWithoutCertificateFails(t *testing.T) {
 	_, _, _, cliErr := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
 	},
-		client.Config(PerConnectionTLSOptions{}))
+		client.Config(ConnOptions{}))
 	wantError(t, cliErr, `secret "default" is not ready`)
 }
 
@@ -253,7 +253,7 @@ func TestUpstreamSANVerification(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name, matcher, rest string
-		o                   PerConnectionTLSOptions
+		o                   ConnOptions
 		err                 string
 	}{
 		{name: "chain alone"},
@@ -282,13 +282,13 @@ func TestUpstreamSANVerification(t *testing.T) {
 		{name: "SNI is refused", rest: `, "sni": "web.example.com", "auto_sni_san_validation": true`, err: "none of"},
 		{
 			name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
-			o: PerConnectionTLSOptions{HostName: "no.example.com"}, err: "none of",
+			o: ConnOptions{HostName: "no.example.com"}, err: "none of",
 		},
-		{name: "verify hosts", o: PerConnectionTLSOptions{ExpectedServerNames: []string{"api.example.com"}}},
+		{name: "verify hosts", o: ConnOptions{ExpectedServerNames: []string{"api.example.com"}}},
 		{
 			name:    "verify hosts and matchers both",
 			matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`,
-			o:       PerConnectionTLSOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
+			o:       ConnOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -399,7 +399,7 @@ func TestNoValidationAcceptsAnyServer(t *testing.T) {
 	chain, key := newTestCA(t, "any", nil).issue(t, leafSpec{dns: []string{"any"}})
 	_, _, _, err := runHandshake(t, &tls.Config{
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
-	}, c.Config(PerConnectionTLSOptions{}))
+	}, c.Config(ConnOptions{}))
 	wantError(t, err, "")
 }
 

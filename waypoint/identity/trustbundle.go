@@ -19,10 +19,10 @@ type rootCertSources struct {
 	meshConfigRootsPEM []string
 	crl                []byte
 	domainRoots        trustDomainRoots // nil if all anchors apply to all domains
-	// domainNamesAndRootsToHash holds the name and the roots of each trust
-	// domain. It is hashed into the bundle's version, to distinguish bundles
-	// that assign the same roots to different domains.
-	domainNamesAndRootsToHash [][]byte
+	// hashInputs holds the name and the roots of each trust domain. It is
+	// hashed into the bundle's version, to distinguish bundles that assign the
+	// same roots to different domains.
+	hashInputs [][]byte
 }
 
 // trustDomainRoots maps each trust domain to the roots that may sign its
@@ -50,7 +50,7 @@ func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.domainNamesAndRootsToHash = string(pem), nil, nil
+		t.caRootCertsPEM, t.domainRoots, t.hashInputs = string(pem), nil, nil
 	})
 }
 
@@ -78,7 +78,7 @@ func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 		named = append(named, []byte(name), roots[name])
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.domainNamesAndRootsToHash = string(all), pools, named
+		t.caRootCertsPEM, t.domainRoots, t.hashInputs = string(all), pools, named
 	})
 }
 
@@ -128,13 +128,13 @@ func (s *SecretStore) updateTrustBundle(change func(*rootCertSources)) error {
 	}
 	pem := joinPEM(roots)
 	sec, err := newSecret(s.rootDir, TrustBundleSecretName, computeSecretVersionHash(append([][]byte{pem, t.crl},
-		t.domainNamesAndRootsToHash...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
+		t.hashInputs...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
 	changed := false
 	if err == nil {
 		s.rootCertSources, sec.rootsByTrustDomain = t, t.domainRoots
 		// Set the secret while holding the lock, so that the later of two
 		// concurrent changes wins.
-		changed = s.getOrCreateEntryLocked(TrustBundleSecretName).set(sec)
+		changed = s.ensureLocked(TrustBundleSecretName).set(sec)
 	}
 	s.mu.Unlock()
 	if changed {

@@ -7,14 +7,13 @@ import (
 	"time"
 )
 
-// FairTunnelEvictor divides memory among clients under memory pressure. It
-// counts each client's busy tunnels, and resets tunnels of the busiest client
-// to admit work from others. A client is an identity, which may have several
-// connections.
-type FairTunnelEvictor struct {
+// Evictor divides memory among clients under memory pressure. It counts each
+// client's busy tunnels, and resets tunnels of the busiest client to admit work
+// from others. A client is an identity, which may have several connections.
+type Evictor struct {
 	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
 
-	listConnections func() []HBONEConnection
+	listConnections func() []Conn
 
 	// connsOverFairShare holds the connections that may not evict other
 	// tunnels, with the time of the count. Their requests are rejected without
@@ -28,8 +27,8 @@ type FairTunnelEvictor struct {
 	loadByClient        map[string]*clientTunnelCounts
 }
 
-// A HBONEConnection is an HBONE connection that a client has opened.
-type HBONEConnection struct {
+// A Conn is an HBONE connection that a client has opened.
+type Conn struct {
 	ClientIdentity string // the client's identity
 	RemoteAddr     netip.AddrPort
 	TunnelShedder  interface {
@@ -46,7 +45,7 @@ type HBONEConnection struct {
 // tunnelCountsForConn holds the number of busy and stalled tunnels on one
 // connection.
 type tunnelCountsForConn struct {
-	HBONEConnection
+	Conn
 	totalsForClient             *clientTunnelCounts
 	busyStreams, stalledStreams int
 }
@@ -56,23 +55,23 @@ type clientTunnelCounts struct {
 	conns           []*tunnelCountsForConn
 }
 
-// NewFairShare returns a FairTunnelEvictor that calls connections to list the
-// currently open connections.
-func NewFairShare(connections func() []HBONEConnection) *FairTunnelEvictor {
-	return &FairTunnelEvictor{listConnections: connections}
+// NewEvictor returns a Evictor that calls connections to list the currently
+// open connections.
+func NewEvictor(connections func() []Conn) *Evictor {
+	return &Evictor{listConnections: connections}
 }
 
-// minTimeBetweenTunnelCounts is the minimum time between two counts of each
-// client's non-idle tunnels, which load shedding uses to choose a tunnel to
-// reset. A tunnel whose client has read nothing between two counts is
-// considered stalled.
-const minTimeBetweenTunnelCounts = 250 * time.Millisecond
+// recountInterval is the minimum time between two counts of each client's
+// non-idle tunnels, which load shedding uses to choose a tunnel to reset. A
+// tunnel whose client has read nothing between two counts is considered
+// stalled.
+const recountInterval = 250 * time.Millisecond
 
 // recountTunnelsLocked counts the non-idle tunnels of each connection and each
 // client identity. It also updates s.connsOverFairShare, the set of connections
 // that already have too many tunnels to be given memory at another connection's
 // expense. The caller must hold s.mu.
-func (s *FairTunnelEvictor) recountTunnelsLocked() {
+func (s *Evictor) recountTunnelsLocked() {
 	s.tunnelCountsByConn, s.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
 	for _, c := range s.listConnections() {
 		l := s.addConnLocked(c)
@@ -92,13 +91,13 @@ func (s *FairTunnelEvictor) recountTunnelsLocked() {
 }
 
 // addConnLocked starts tracking c under its client. The caller must hold s.mu.
-func (s *FairTunnelEvictor) addConnLocked(c HBONEConnection) *tunnelCountsForConn {
+func (s *Evictor) addConnLocked(c Conn) *tunnelCountsForConn {
 	owner := s.loadByClient[c.ClientIdentity]
 	if owner == nil {
 		owner = &clientTunnelCounts{}
 		s.loadByClient[c.ClientIdentity] = owner
 	}
-	l := &tunnelCountsForConn{HBONEConnection: c, totalsForClient: owner}
+	l := &tunnelCountsForConn{Conn: c, totalsForClient: owner}
 	owner.conns = append(owner.conns, l)
 	s.tunnelCountsByConn[c.RemoteAddr] = l
 	return l
@@ -106,7 +105,7 @@ func (s *FairTunnelEvictor) addConnLocked(c HBONEConnection) *tunnelCountsForCon
 
 // incrementTunnelCountLocked counts one more busy tunnel on the connection from
 // addr. The caller must hold s.mu.
-func (s *FairTunnelEvictor) incrementTunnelCountLocked(addr netip.AddrPort) {
+func (s *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 	l := s.tunnelCountsByConn[addr]
 	if l == nil { // connected after the last count
 		for _, c := range s.listConnections() {
@@ -132,7 +131,7 @@ func (s *FairTunnelEvictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 // non-idle tunnels as busiest. If the requester is itself the client busiest,
 // the tunnel counts of the two connections are compared instead. The caller
 // must hold s.mu.
-func (s *FairTunnelEvictor) isBelowFairShareLocked(
+func (s *Evictor) isBelowFairShareLocked(
 	requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *tunnelCountsForConn,
 ) bool {
 	mine, theirs := 0, victim.busyStreams
@@ -152,13 +151,13 @@ func (s *FairTunnelEvictor) isBelowFairShareLocked(
 // It prefers a tunnel whose client has stopped reading. Any other tunnel is
 // reset only if its client or connection has more than twice as many non-idle
 // tunnels as the requester.
-func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
+func (s *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
 	if overShare := s.connsOverFairShare.Load(); overShare != nil {
 		at, isOverShare = (*overShare)[requesterAddr]
 	}
-	if isOverShare && time.Since(at) < minTimeBetweenTunnelCounts {
+	if isOverShare && time.Since(at) < recountInterval {
 		return false
 	}
 	if !s.mu.TryLock() {
@@ -168,7 +167,7 @@ func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 		s.mu.Lock()
 	}
 	defer s.mu.Unlock()
-	if time.Since(s.lastTunnelCountTime) > minTimeBetweenTunnelCounts {
+	if time.Since(s.lastTunnelCountTime) > recountInterval {
 		s.recountTunnelsLocked()
 	}
 	for {
@@ -185,10 +184,10 @@ func (s *FairTunnelEvictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 
 // shedTunnels resets up to n tunnels to free memory. Each time, it picks the
 // client that currently has the most non-idle tunnels.
-func (s *FairTunnelEvictor) shedTunnels(n int64) {
+func (s *Evictor) shedTunnels(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.lastTunnelCountTime) > minTimeBetweenTunnelCounts {
+	if time.Since(s.lastTunnelCountTime) > recountInterval {
 		s.recountTunnelsLocked()
 	}
 	for n > 0 {
@@ -206,7 +205,7 @@ func (s *FairTunnelEvictor) shedTunnels(n int64) {
 // returns that client's connection with the most stalled tunnels, from which a
 // tunnel should be evicted. It returns nil if no tunnel is busy. The caller
 // must hold s.mu.
-func (s *FairTunnelEvictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
+func (s *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
 	for _, c := range s.loadByClient {
 		if busiest == nil || c.busyTunnelCount > busiest.busyTunnelCount {
 			busiest = c
@@ -228,7 +227,7 @@ func (s *FairTunnelEvictor) busiestClientLocked() (busiest *clientTunnelCounts, 
 // memory, and updates the tunnel counts. It returns false if all of the
 // connection's tunnels have closed or become idle since they were counted. The
 // caller must hold s.mu.
-func (s *FairTunnelEvictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
+func (s *Evictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
 	if !victim.TunnelShedder.ShedStream() {
 		victim.totalsForClient.busyTunnelCount -= victim.busyStreams
 		victim.busyStreams, victim.stalledStreams = 0, 0

@@ -21,7 +21,7 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	// Keep the test's GC limit unchanged.
 	m.gcMemoryLimitBytes.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
 	k := m.NewAdmissionLimiter(cost, &inFlight)
-	before := k.maxConcurrentRequests.Load()
+	before := k.limit.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
@@ -31,11 +31,11 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {
-		if !k.AdmitIfMemoryAvailable(inFlight.Add(1), netip.AddrPort{}) {
+		if !k.Admit(inFlight.Add(1), netip.AddrPort{}) {
 			t.Fatalf("request %d was rejected, want %d admitted", inFlight.Load(), before)
 		}
 	}
-	if now := k.maxConcurrentRequests.Load(); now > before-tunnels/4 {
+	if now := k.limit.Load(); now > before-tunnels/4 {
 		t.Errorf("request limit with tunnels = %d, want well below the initial %d", now, before)
 	}
 }

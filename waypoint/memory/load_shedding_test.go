@@ -7,7 +7,7 @@ import "testing"
 // type of traffic, such as HTTP requests or TCP sessions, has been registered
 // with it.
 func TestMonitorHandlesExceededLimitBeforeAnyLimiterIsAdded(t *testing.T) {
-	m := NewMonitor(Options{LimitBytes: 1, TunnelEvictor: NewFairShare(func() []HBONEConnection { return nil })})
+	m := NewMonitor(Options{LimitBytes: 1, Evictor: NewEvictor(func() []Conn { return nil })})
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.shedLoadLocked(1<<20, 0); m.isSheddingLoad {

@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-// A FreeMemoryReleaser runs the garbage collector and returns memory to the
-// operating system after a lot of it has become free: when a large
-// configuration has been compiled, or when many tunnels have gone idle or been
-// closed. An idle Go process would otherwise collect only every two minutes,
-// and keep decoded protobufs and goroutine stacks until then.
-type FreeMemoryReleaser struct {
-	mu                           sync.Mutex
-	tunnelsIdledOrClosedRecently int // suspended or closed since the last release
-	lastReleaseAt                time.Time
-	timeSpentInLastRelease       time.Duration
-	releaseScheduled             bool
-	firstConfigLoaded            bool // a configuration has been loaded before
+// A Releaser runs the garbage collector and returns memory to the operating
+// system after a lot of it has become free: when a large configuration has been
+// compiled, or when many tunnels have gone idle or been closed. An idle Go
+// process would otherwise collect only every two minutes, and keep decoded
+// protobufs and goroutine stacks until then.
+type Releaser struct {
+	mu                     sync.Mutex
+	freedTunnels           int // suspended or closed since the last release
+	lastReleaseAt          time.Time
+	timeSpentInLastRelease time.Duration
+	releaseScheduled       bool
+	firstConfigLoaded      bool // a configuration has been loaded before
 
-	largeConfigUpdateCount int  // excludes the first configuration
-	gcScheduled            bool // a collection after an update is pending
+	largeUpdates int  // excludes the first configuration
+	gcScheduled  bool // a collection after an update is pending
 }
 
 const (
-	// idleTunnelsBeforeMemoryRelease is the number of suspended tunnels that
-	// triggers a release. Their stacks add up to several megabytes, which
-	// justifies a collection of a few milliseconds on one core.
-	idleTunnelsBeforeMemoryRelease = 500
+	// releaseAfterTunnels is the number of suspended tunnels that triggers a
+	// release. Their stacks add up to several megabytes, which justifies a
+	// collection of a few milliseconds on one core.
+	releaseAfterTunnels = 500
 	// The time between two releases is releaseDelayToDurationRatio times the
 	// duration of the last one, but at most maxReleaseDelay. This limits the
 	// cost under a fluctuating load. With 10,000 tunnels, the delay is one or
@@ -51,15 +51,15 @@ const (
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// NotifyTunnelsIdleOrClosed notes that n more tunnels have freed most of their
-// memory, because they closed or became idle. When the total reaches
-// idleTunnelsBeforeMemoryRelease, it schedules a return of free memory to the
-// operating system.
-func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
+// TunnelsReleased notes that n more tunnels have freed most of their memory,
+// because they closed or became idle. When the total reaches
+// releaseAfterTunnels, it schedules a return of free memory to the operating
+// system.
+func (g *Releaser) TunnelsReleased(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.tunnelsIdledOrClosedRecently += n; g.tunnelsIdledOrClosedRecently >= idleTunnelsBeforeMemoryRelease {
-		g.scheduleFreeOSMemoryLocked()
+	if g.freedTunnels += n; g.freedTunnels >= releaseAfterTunnels {
+		g.scheduleReleaseLocked()
 	}
 }
 
@@ -70,12 +70,12 @@ func (g *FreeMemoryReleaser) NotifyTunnelsIdleOrClosed(n int) {
 // After the first configuration, it schedules a return of free memory to the
 // operating system. After a later one, it schedules a garbage collection only
 // if the update was large or slow to compile.
-func (g *FreeMemoryReleaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
+func (g *Releaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.firstConfigLoaded {
 		g.firstConfigLoaded = true
-		g.scheduleFreeOSMemoryLocked()
+		g.scheduleReleaseLocked()
 	} else if compileTime >= slowCompileThreshold || bytes >= largeUpdateThresholdBytes {
 		g.scheduleGCLocked()
 	}
@@ -88,7 +88,7 @@ func (g *FreeMemoryReleaser) OnXDSConfigApplied(compileTime time.Duration, bytes
 // The freed memory is returned to the operating system only if no other large
 // update arrives within maxReleaseDelay. Another update would just have to
 // allocate it again. The caller must hold g.mu.
-func (g *FreeMemoryReleaser) scheduleGCLocked() {
+func (g *Releaser) scheduleGCLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true
 		time.AfterFunc(postUpdateGCDelay, func() {
@@ -98,20 +98,20 @@ func (g *FreeMemoryReleaser) scheduleGCLocked() {
 			g.mu.Unlock()
 		})
 	}
-	g.largeConfigUpdateCount++
-	n := g.largeConfigUpdateCount
+	g.largeUpdates++
+	n := g.largeUpdates
 	time.AfterFunc(maxReleaseDelay, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.largeConfigUpdateCount == n {
-			g.scheduleFreeOSMemoryLocked()
+		if g.largeUpdates == n {
+			g.scheduleReleaseLocked()
 		}
 	})
 }
 
-// scheduleFreeOSMemoryLocked arranges for free memory to be returned to the
+// scheduleReleaseLocked arranges for free memory to be returned to the
 // operating system soon. The caller must hold g.mu.
-func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
+func (g *Releaser) scheduleReleaseLocked() {
 	if g.releaseScheduled {
 		return
 	}
@@ -120,7 +120,7 @@ func (g *FreeMemoryReleaser) scheduleFreeOSMemoryLocked() {
 	time.AfterFunc(max(minReleaseDelay, pause-time.Since(g.lastReleaseAt)), func() {
 		g.mu.Lock()
 		began := time.Now()
-		g.tunnelsIdledOrClosedRecently, g.lastReleaseAt, g.releaseScheduled = 0, began, false
+		g.freedTunnels, g.lastReleaseAt, g.releaseScheduled = 0, began, false
 		g.mu.Unlock()
 		debug.FreeOSMemory()
 		g.mu.Lock()

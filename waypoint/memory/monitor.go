@@ -12,9 +12,9 @@
 // been used. Admitting work therefore usually costs a single comparison.
 //
 // When no headroom is left, the Monitor first forces a garbage collection. If
-// that does not help, [FairTunnelEvictor] resets a tunnel of the busiest
-// client, or the new work is rejected. A [FreeMemoryReleaser] returns memory to
-// the operating system after startup and when many tunnels have gone idle.
+// that does not help, [Evictor] resets a tunnel of the busiest client, or the
+// new work is rejected. A [Releaser] returns memory to the operating system
+// after startup and when many tunnels have gone idle.
 package memory
 
 import (
@@ -34,14 +34,14 @@ type Options struct {
 	// the Monitor also sets the garbage collector's limit with
 	// debug.SetMemoryLimit.
 	LimitBytes int64
-	// OnActiveRequestCountChange, if non-nil, is called with the total amount
-	// of in-flight work of all kinds. It need not be called again until the
-	// total exceeds upTo. If usual is true, it need not be called when the
-	// total falls either.
-	OnActiveRequestCountChange func(work int64) (upTo int64, usual bool)
-	// TunnelEvictor resets tunnels of the busiest clients when memory is
-	// exhausted. If it is nil, no tunnels are reset.
-	TunnelEvictor *FairTunnelEvictor
+	// OnLoadChange, if non-nil, is called with the total amount of in-flight
+	// work of all kinds. It need not be called again until the total exceeds
+	// upTo. If usual is true, it need not be called when the total falls
+	// either.
+	OnLoadChange func(work int64) (upTo int64, usual bool)
+	// Evictor resets tunnels of the busiest clients when memory is exhausted.
+	// If it is nil, no tunnels are reset.
+	Evictor *Evictor
 }
 
 // RuntimeLimitBytes returns the Go runtime's memory limit in bytes, or 0 if
@@ -61,14 +61,14 @@ type Monitor struct {
 	opts          Options
 	maxBytesInUse int64 // maxLiveMemoryFraction of the limit
 
-	mu                      sync.Mutex
-	admissionLimiters       []*AdmissionLimiter
-	runtimeMetrics          []metrics.Sample
-	lastGCAt                time.Time
-	lastGCDuration          time.Duration // of the last forced collection
-	forcedGCRunning         bool          // a forced collection is running
-	isSheddingLoad          bool
-	isLoadCallbackScheduled bool // OnActiveRequestCountChange will be called again soon
+	mu                sync.Mutex
+	limiters          []*AdmissionLimiter
+	runtimeMetrics    []metrics.Sample
+	lastGCAt          time.Time
+	lastGCDuration    time.Duration // of the last forced collection
+	forcedGCRunning   bool          // a forced collection is running
+	isSheddingLoad    bool
+	callbackScheduled bool // OnLoadChange will be called again soon
 
 	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu          sync.Mutex   // held while gcMemoryLimitBytes is applied
@@ -95,23 +95,21 @@ const (
 // An AdmissionLimiter controls the admission of one kind of work, such as HTTP
 // requests or TCP sessions. A nil *AdmissionLimiter admits everything.
 type AdmissionLimiter struct {
-	memoryMonitor            *Monitor
-	inFlightCount            *atomic.Int64
-	worstCaseBytesPerRequest int64
-	// olderInFlightSample and newerInFlightSample are values of inFlight taken
-	// at least requestMemoryRampUpTime apart. inFlightCountSampledAt is the
-	// time of newerInFlightSample.
-	olderInFlightSample, newerInFlightSample int64
-	inFlightCountSampledAt                   time.Time
-	maxConcurrentRequests                    atomic.Int64 // the most that fits in memory
-	// remeasureMemoryAtConcurrency is the in-flight count, halfway to
-	// maxConcurrentRequests, at which memory is measured again. It is guarded
-	// by the Monitor's lock.
-	remeasureMemoryAtConcurrency int64
-	// maxConcurrencyWithoutChecks is the in-flight count up to which work is
-	// admitted without measuring memory or calling
-	// Options.OnActiveRequestCountChange.
-	maxConcurrencyWithoutChecks atomic.Int64
+	monitor   *Monitor
+	inFlight  *atomic.Int64
+	costBytes int64
+	// olderSample and newerSample are values of inFlight taken at least
+	// requestMemoryRampUpTime apart. inFlightCountSampledAt is the time of
+	// newerSample.
+	olderSample, newerSample int64
+	inFlightCountSampledAt   time.Time
+	limit                    atomic.Int64 // the most that fits in memory
+	// remeasureAt is the in-flight count, halfway to limit, at which memory is
+	// measured again. It is guarded by the Monitor's lock.
+	remeasureAt int64
+	// fastLimit is the in-flight count up to which work is admitted without
+	// measuring memory or calling Options.OnLoadChange.
+	fastLimit atomic.Int64
 }
 
 // NewMonitor returns a Monitor with the given options.
@@ -123,8 +121,8 @@ func NewMonitor(o Options) *Monitor {
 			{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 			{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
 		}}
-	if m.opts.OnActiveRequestCountChange == nil {
-		m.opts.OnActiveRequestCountChange = func(int64) (int64, bool) { return math.MaxInt64, true }
+	if m.opts.OnLoadChange == nil {
+		m.opts.OnLoadChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}
 	return m
 }
@@ -137,7 +135,7 @@ func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.opts.LimitBytes, m.maxBytesInUse = limit, int64(float64(limit)*maxLiveMemoryFraction)
-	m.measureMemoryLocked()
+	m.measureLocked()
 }
 
 // NewAdmissionLimiter registers a kind of work, such as HTTP requests or TCP
@@ -146,14 +144,14 @@ func (m *Monitor) SetLimit(limit int64) {
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	k := &AdmissionLimiter{
-		memoryMonitor: m, inFlightCount: inFlight, worstCaseBytesPerRequest: cost,
-		remeasureMemoryAtConcurrency: math.MaxInt64,
+		monitor: m, inFlight: inFlight, costBytes: cost,
+		remeasureAt: math.MaxInt64,
 	}
-	k.maxConcurrentRequests.Store(math.MaxInt64)
+	k.limit.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.admissionLimiters = append(m.admissionLimiters, k)
-	m.measureMemoryLocked()
+	m.limiters = append(m.limiters, k)
+	m.measureLocked()
 	return k
 }
 
@@ -165,7 +163,7 @@ func (m *Monitor) StartMeasuringMemoryAfterGC() {
 	}
 	runtime.AddCleanup(new([16]byte), func(m *Monitor) {
 		if m.mu.TryLock() { // else another goroutine is measuring
-			m.measureMemoryLocked()
+			m.measureLocked()
 			m.mu.Unlock()
 		}
 		m.StartMeasuringMemoryAfterGC()
@@ -176,28 +174,27 @@ func (m *Monitor) StartMeasuringMemoryAfterGC() {
 // [Monitor.StartMeasuringMemoryAfterGC], as of the next garbage collection.
 func (m *Monitor) Close() { m.closed.Store(true) }
 
-// measureMemoryLocked measures the process's live memory. It then recomputes
-// the maximum number of in-flight requests or sessions for each registered type
-// of traffic ([AdmissionLimiter]). If too much memory is in use, it starts to
+// measureLocked measures the process's live memory. It then recomputes the
+// maximum number of in-flight requests or sessions for each registered type of
+// traffic ([AdmissionLimiter]). If too much memory is in use, it starts to
 // reset tunnels. The caller must hold m.mu.
-func (m *Monitor) measureMemoryLocked() {
+func (m *Monitor) measureLocked() {
 	if m.opts.LimitBytes > 0 {
 		metrics.Read(m.runtimeMetrics)
 		live, rampingUp, work := int64(0), int64(0), int64(0)
 		for _, s := range m.runtimeMetrics {
 			live += int64(s.Value.Uint64()) // a memory size fits in int64
 		}
-		for _, k := range m.admissionLimiters {
-			inFlight := k.inFlightCount.Load()
+		for _, k := range m.limiters {
+			inFlight := k.inFlight.Load()
 			work += inFlight
-			rampingUp += k.estimateRecentRequestCount(inFlight) * k.worstCaseBytesPerRequest
+			rampingUp += k.recentCount(inFlight) * k.costBytes
 		}
-		for _, k := range m.admissionLimiters {
-			inFlight, more := k.inFlightCount.Load(),
-				max(m.maxBytesInUse-live-rampingUp, 0)/k.worstCaseBytesPerRequest
-			k.maxConcurrentRequests.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
-			if k.remeasureMemoryAtConcurrency = math.MaxInt64; more >= minHeadroomForExtraMemoryCheck {
-				k.remeasureMemoryAtConcurrency = inFlight + more/2
+		for _, k := range m.limiters {
+			inFlight, more := k.inFlight.Load(), max(m.maxBytesInUse-live-rampingUp, 0)/k.costBytes
+			k.limit.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
+			if k.remeasureAt = math.MaxInt64; more >= minRemeasureHeadroom {
+				k.remeasureAt = inFlight + more/2
 			}
 		}
 		m.updateGCLimit(live)
@@ -205,18 +202,18 @@ func (m *Monitor) measureMemoryLocked() {
 			m.shedLoadLocked(excessBytes, work)
 		}
 	}
-	m.publishCurrentLoadLocked()
+	m.publishLoadLocked()
 }
 
-// minHeadroomForExtraMemoryCheck is the amount of spare capacity, in requests
-// or sessions, below which the Monitor measures memory only after garbage
+// minRemeasureHeadroom is the amount of spare capacity, in requests or
+// sessions, below which the Monitor measures memory only after garbage
 // collections. With more spare capacity, it also measures when half of that
 // capacity has been used.
 //
 // The extra measurement catches goroutine stacks, which grow without triggering
 // a garbage collection. The stacks of 2,000 new tunnels take a third of a small
 // pod's memory.
-const minHeadroomForExtraMemoryCheck = 64
+const minRemeasureHeadroom = 64
 
 // requestMemoryRampUpTime is how long after its start a request or session may
 // still be allocating memory. A measurement would underestimate such recent
@@ -224,14 +221,14 @@ const minHeadroomForExtraMemoryCheck = 64
 // adds its worst-case size to the measured memory.
 const requestMemoryRampUpTime = time.Second
 
-// estimateRecentRequestCount estimates how many of the given number of
-// in-flight requests or sessions are too new to have reached their full memory
-// use. The caller must hold the Monitor's lock.
-func (k *AdmissionLimiter) estimateRecentRequestCount(inFlight int64) int64 {
+// recentCount estimates how many of the given number of in-flight requests or
+// sessions are too new to have reached their full memory use. The caller must
+// hold the Monitor's lock.
+func (k *AdmissionLimiter) recentCount(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= requestMemoryRampUpTime {
-		k.olderInFlightSample, k.newerInFlightSample, k.inFlightCountSampledAt = k.newerInFlightSample, inFlight, now
+		k.olderSample, k.newerSample, k.inFlightCountSampledAt = k.newerSample, inFlight, now
 	}
-	return max(inFlight-k.olderInFlightSample, 0)
+	return max(inFlight-k.olderSample, 0)
 }
 
 // updateGCLimit sets the garbage collector's memory limit based on the given
@@ -254,19 +251,18 @@ func (m *Monitor) updateGCLimit(live int64) {
 // maximum by excessBytes. The second argument is the total number of requests
 // and sessions in flight. The caller must hold m.mu.
 func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
-	if work == 0 { // m.admissionLimiters may still be empty
+	if work == 0 { // m.limiters may still be empty
 		return
 	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
-	n := min(excessBytes/m.admissionLimiters[0].worstCaseBytesPerRequest+1, work/20,
-		work-m.opts.LimitBytes/bytesPerGuaranteedRequest)
-	if n <= 0 || m.isSheddingLoad || m.opts.TunnelEvictor == nil {
+	n := min(excessBytes/m.limiters[0].costBytes+1, work/20, work-m.opts.LimitBytes/bytesPerGuaranteedRequest)
+	if n <= 0 || m.isSheddingLoad || m.opts.Evictor == nil {
 		return
 	}
 	m.isSheddingLoad = true
 	go func() {
-		m.opts.TunnelEvictor.shedTunnels(n)
+		m.opts.Evictor.shedTunnels(n)
 		m.mu.Lock()
 		m.isSheddingLoad = false
 		m.mu.Unlock()
@@ -274,80 +270,75 @@ func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 }
 
 // loadCallbackInterval is the polling interval for the callback
-// Options.OnActiveRequestCountChange. The Monitor normally calls the callback
-// only when the number of in-flight requests and sessions rises. While the
-// callback returns false, the Monitor also calls it at this interval, so that
-// the callback notices when the number drops.
+// Options.OnLoadChange. The Monitor normally calls the callback only when the
+// number of in-flight requests and sessions rises. While the callback returns
+// false, the Monitor also calls it at this interval, so that the callback
+// notices when the number drops.
 const loadCallbackInterval = time.Second
 
-// publishCurrentLoadLocked calls Options.OnActiveRequestCountChange with the
-// total number of in-flight requests and sessions. It then updates the
-// admission threshold for each type of traffic. Below that in-flight count, a
-// new request or session is admitted without further checks. The caller must
-// hold m.mu.
-func (m *Monitor) publishCurrentLoadLocked() {
+// publishLoadLocked calls Options.OnLoadChange with the total number of
+// in-flight requests and sessions. It then updates the admission threshold for
+// each type of traffic. Below that in-flight count, a new request or session is
+// admitted without further checks. The caller must hold m.mu.
+func (m *Monitor) publishLoadLocked() {
 	work := int64(0)
-	for _, k := range m.admissionLimiters {
-		work += k.inFlightCount.Load()
+	for _, k := range m.limiters {
+		work += k.inFlight.Load()
 	}
-	upTo, usual := m.opts.OnActiveRequestCountChange(work)
-	for _, k := range m.admissionLimiters {
-		k.maxConcurrencyWithoutChecks.Store(min(k.maxConcurrentRequests.Load(), k.remeasureMemoryAtConcurrency,
-			k.inFlightCount.Load()+upTo-work))
+	upTo, usual := m.opts.OnLoadChange(work)
+	for _, k := range m.limiters {
+		k.fastLimit.Store(min(k.limit.Load(), k.remeasureAt, k.inFlight.Load()+upTo-work))
 	}
-	if !usual && !m.isLoadCallbackScheduled {
-		m.isLoadCallbackScheduled = true
+	if !usual && !m.callbackScheduled {
+		m.callbackScheduled = true
 		time.AfterFunc(loadCallbackInterval, func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.isLoadCallbackScheduled = false
-			m.publishCurrentLoadLocked()
+			m.callbackScheduled = false
+			m.publishLoadLocked()
 		})
 	}
 }
 
-// AdmitIfMemoryAvailable reports whether there is enough memory for a request
-// or session that has just started. n is the number of this kind in flight,
-// including the new one. The address is the remote address of the connection
-// that it arrived on.
-func (k *AdmissionLimiter) AdmitIfMemoryAvailable(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.maxConcurrencyWithoutChecks.Load() || k.tryAdmitIfMemoryAvailable(client)
+// Admit reports whether there is enough memory for a request or session that
+// has just started. n is the number of this kind in flight, including the new
+// one. The address is the remote address of the connection that it arrived on.
+func (k *AdmissionLimiter) Admit(n int64, client netip.AddrPort) bool {
+	return k == nil || n <= k.fastLimit.Load() || k.admitSlow(client)
 }
 
 // forcedGCCooldownMultiplier sets the minimum time between forced garbage
 // collections, as a multiple of the duration of the last one.
 const forcedGCCooldownMultiplier = 20
 
-// tryAdmitIfMemoryAvailable reports whether there is enough memory to admit a
-// new request or session from the given client. It is called when the in-flight
-// count is above the threshold for admission without checks.
+// admitSlow reports whether there is enough memory to admit a new request or
+// session from the given client. It is called when the in-flight count is above
+// the threshold for admission without checks.
 //
 // If memory is exhausted, it forces a garbage collection, and then tries to
 // reset another client's tunnel. Only one caller runs the collection.
 // Concurrent callers do not wait for it, because the waiting requests would use
 // more memory than it frees.
-func (k *AdmissionLimiter) tryAdmitIfMemoryAvailable(client netip.AddrPort) bool {
-	m := k.memoryMonitor
-	if k.isWithinConcurrencyLimit() {
+func (k *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
+	m := k.monitor
+	if k.withinLimit() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlightCount.Load() > k.remeasureMemoryAtConcurrency {
-				m.measureMemoryLocked()
+			if k.inFlight.Load() > k.remeasureAt {
+				m.measureLocked()
 			} else {
-				m.publishCurrentLoadLocked()
+				m.publishLoadLocked()
 			}
 			m.mu.Unlock()
 		}
 		return true
 	}
-	return m.tryForceGC() && k.isWithinConcurrencyLimit() ||
-		m.opts.TunnelEvictor != nil && m.opts.TunnelEvictor.EvictTunnelFor(client)
+	return m.tryForceGC() && k.withinLimit() || m.opts.Evictor != nil && m.opts.Evictor.EvictTunnelFor(client)
 }
 
-// isWithinConcurrencyLimit reports whether the number of in-flight requests or
-// sessions that k counts is at most the limit computed from the last memory
-// measurement.
-func (k *AdmissionLimiter) isWithinConcurrencyLimit() bool {
-	return k.inFlightCount.Load() <= k.maxConcurrentRequests.Load()
+// withinLimit reports whether the number of in-flight requests or sessions that
+// k counts is at most the limit computed from the last memory measurement.
+func (k *AdmissionLimiter) withinLimit() bool {
+	return k.inFlight.Load() <= k.limit.Load()
 }
 
 // tryForceGC runs a garbage collection, measures memory again, and returns
@@ -369,6 +360,6 @@ func (m *Monitor) tryForceGC() bool {
 	defer m.mu.Unlock()
 	m.forcedGCRunning, m.lastGCAt = false, time.Now()
 	m.lastGCDuration = m.lastGCAt.Sub(began)
-	m.measureMemoryLocked()
+	m.measureLocked()
 	return true
 }

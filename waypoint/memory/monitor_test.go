@@ -29,8 +29,8 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20
 	others := fakeTunnels(0)
-	r := NewMonitor(Options{LimitBytes: limit, TunnelEvictor: NewFairShare(func() []HBONEConnection {
-		return []HBONEConnection{
+	r := NewMonitor(Options{LimitBytes: limit, Evictor: NewEvictor(func() []Conn {
+		return []Conn{
 			{ClientIdentity: "another", RemoteAddr: netip.MustParseAddrPort("10.0.0.2:1234"), TunnelShedder: &others},
 		}
 	})})
@@ -38,7 +38,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	var inFlight atomic.Int64
 	k := r.NewAdmissionLimiter(32<<10, &inFlight)
 	begin := func() (n int64) {
-		for ; k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr); n++ {
+		for ; k.Admit(inFlight.Add(1), testClientAddr); n++ {
 			if n > limit/(32<<10) {
 				t.Fatalf("admitted %v requests, want a rejection within the memory limit", n)
 			}
@@ -55,7 +55,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(0)
 	runtime.GC()
 	r.mu.Lock()
-	r.measureMemoryLocked()
+	r.measureLocked()
 	r.mu.Unlock()
 	if n := begin(); n != limit/bytesPerGuaranteedRequest {
 		t.Errorf("admitted %d requests without free memory, want %d", n, limit/bytesPerGuaranteedRequest)
@@ -69,17 +69,17 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	inFlight.Store(limit / bytesPerGuaranteedRequest)
 	runtime.KeepAlive(held)
 	others = 10
-	time.Sleep(minTimeBetweenTunnelCounts)
-	if !k.AdmitIfMemoryAvailable(inFlight.Add(1), testClientAddr) {
+	time.Sleep(recountInterval)
+	if !k.Admit(inFlight.Add(1), testClientAddr) {
 		t.Error("a request that others made room for was rejected, want it admitted")
 	}
 }
 
 // TestNoLimitAdmitsAllWork verifies that without a memory limit all work is
-// admitted, and that the total is still reported to OnActiveRequestCountChange.
+// admitted, and that the total is still reported to OnLoadChange.
 func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var reported []int64
-	r := NewMonitor(Options{OnActiveRequestCountChange: func(work int64) (int64, bool) {
+	r := NewMonitor(Options{OnLoadChange: func(work int64) (int64, bool) {
 		reported = append(reported, work)
 		if work <= 10 {
 			return 10, true
@@ -89,23 +89,22 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var requests, sessions atomic.Int64
 	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
 	sessions.Store(5)
-	if !b.AdmitIfMemoryAvailable(5, testClientAddr) {
+	if !b.Admit(5, testClientAddr) {
 		t.Error("AdmitIfMemoryAvailable() without a limit = false, want true")
 	}
 	for range 20 {
-		if !a.AdmitIfMemoryAvailable(requests.Add(1), testClientAddr) {
+		if !a.Admit(requests.Add(1), testClientAddr) {
 			t.Fatal("AdmitIfMemoryAvailable() without a limit = false, want true")
 		}
 	}
-	// The monitor's timer calls OnActiveRequestCountChange again with this lock
-	// held.
+	// The monitor's timer calls OnLoadChange again with this lock held.
 	r.mu.Lock()
 	if len(reported) != 3 || reported[2] != 16 {
 		t.Errorf("reported values = %v, want three, ending with 16", reported)
 	}
 	r.mu.Unlock()
 	var none *AdmissionLimiter
-	if !none.AdmitIfMemoryAvailable(1<<40, testClientAddr) {
+	if !none.Admit(1<<40, testClientAddr) {
 		t.Error("a limiter without a limit rejected a request, want it admitted")
 	}
 }

@@ -71,7 +71,7 @@ func ReadChunkZeroCopy(from ZeroCopyReader, limit int64) (Chunk, bool) {
 
 // Send writes the bytes of p, if any, and frees p.
 func (p Chunk) Send(to io.Writer) (err error) {
-	if p.zeroCopyBlock != nil && SlicesHaveSameAddressAndLen(p.Bytes, p.zeroCopyBlock.Bytes()) {
+	if p.zeroCopyBlock != nil && SameSlice(p.Bytes, p.zeroCopyBlock.Bytes()) {
 		return WriteBlock(to, p.zeroCopyBlock)
 	}
 	if len(p.Bytes) > 0 {
@@ -90,9 +90,8 @@ func (p Chunk) Free() {
 	}
 }
 
-// SlicesHaveSameAddressAndLen reports whether two slices have the same length
-// and start at the same address. Callers use it to detect whether a filter
-// replaced a chunk.
-func SlicesHaveSameAddressAndLen(a, b []byte) bool {
+// SameSlice reports whether two slices have the same length and start at the
+// same address. Callers use it to detect whether a filter replaced a chunk.
+func SameSlice(a, b []byte) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }

@@ -25,7 +25,7 @@ func (l *ChunkList) Cap() int { return l.capacity }
 // copies the bytes. The caller still owns p, but must not modify its bytes.
 func (l *ChunkList) Keep(p Chunk) {
 	b, ok := p.zeroCopyBlock.(SharedBlock)
-	if !ok || len(p.Bytes) < minSharedBlockBytes || !SlicesHaveSameAddressAndLen(p.Bytes, b.Bytes()) {
+	if !ok || len(p.Bytes) < minSharedBlockBytes || !SameSlice(p.Bytes, b.Bytes()) {
 		l.Append(p.Bytes)
 		return
 	}

@@ -101,7 +101,7 @@ func (h *Head) JoinedHeaderValues(name string) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != ""
 	}
-	return h.Fields.GetCommaJoinedValues(name)
+	return h.Fields.Joined(name)
 }
 
 // pseudoHeader returns the value of a header that is stored in a dedicated

@@ -32,7 +32,7 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 
 	var c Head
 	c.CopyFrom(h)
-	h.Fields.SetByLowercaseName("x-a", "3")
+	h.Fields.SetByName("x-a", "3")
 	h.Reset()
 	if v, _ := c.Get("x-a"); v != "1" || c.Path != "/a?b" || h.Method != "" || h.Fields.Len() != 0 {
 		t.Errorf("copy = %+v, reset original = %+v, want an independent copy", c, h)

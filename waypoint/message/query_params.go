@@ -9,9 +9,9 @@ import (
 // QueryParam returns the first value of the named query parameter. more reports
 // whether the parameter has further values, and ok whether it is present.
 //
-// Names and values are decoded with the given function, which is
-// [LeaveQueryValueEncoded] or [PercentDecode]. Envoy's routes compare the raw
-// query, while its filters compare the decoded query.
+// Names and values are decoded with the given function, which is [KeepEncoded]
+// or [PercentDecode]. Envoy's routes compare the raw query, while its filters
+// compare the decoded query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
@@ -45,9 +45,8 @@ func (h *Head) DelQueryParam(name string) {
 	h.Path = out.String()
 }
 
-// LeaveQueryValueEncoded returns s unchanged. It is a decoder for
-// [Head.QueryParam].
-func LeaveQueryValueEncoded(s string) string { return s }
+// KeepEncoded returns s unchanged. It is a decoder for [Head.QueryParam].
+func KeepEncoded(s string) string { return s }
 
 // PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,
 // including "+", is left unchanged.

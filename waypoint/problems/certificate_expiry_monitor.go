@@ -26,12 +26,11 @@ type CertificateMonitor struct {
 // the certificate's lifetime remains.
 const certExpiryWarningDivisor = 4
 
-// notReadyPeriodBeforeCertExpiry is how long before its certificate expires a
-// pod reports that it is not ready. Kubernetes takes a minute to notice,
-// because Istio's waypoint template probes every 15 s and requires four
-// failures. For a short-lived certificate, a tenth of the lifetime is used
-// instead.
-const notReadyPeriodBeforeCertExpiry = 75 * time.Second
+// expiryMargin is how long before its certificate expires a pod reports that it
+// is not ready. Kubernetes takes a minute to notice, because Istio's waypoint
+// template probes every 15 s and requires four failures. For a short-lived
+// certificate, a tenth of the lifetime is used instead.
+const expiryMargin = 75 * time.Second
 
 // maxCertBackdatingByCA is how far a CA may backdate a certificate to tolerate
 // clock skew. istiod backdates by two minutes.
@@ -42,10 +41,10 @@ type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
 
-// timeToMarkPodNotReady returns the time at which the pod stops being ready
-// unless the certificate is renewed.
-func (v *validityPeriod) timeToMarkPodNotReady() time.Time {
-	return v.notAfter.Add(-min(notReadyPeriodBeforeCertExpiry, v.lifetime()/10))
+// notReadyAt returns the time at which the pod stops being ready unless the
+// certificate is renewed.
+func (v *validityPeriod) notReadyAt() time.Time {
+	return v.notAfter.Add(-min(expiryMargin, v.lifetime()/10))
 }
 
 // currentValidity returns the start and end of the workload certificate's
@@ -56,7 +55,7 @@ func (v *validityPeriod) timeToMarkPodNotReady() time.Time {
 // it. NotBefore is not used because the CA sets it to a time in the past, which
 // would make a fresh 30-second certificate look nearly expired.
 func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
-	secret := c.Store.Status(identity.WorkloadCertSecretName)
+	secret := c.Store.Status(identity.WorkloadSecret)
 	if secret.Warming {
 		return nil, secret.Err
 	}
@@ -73,7 +72,7 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 // CheckExpiry returns an error if the workload certificate has expired or is
 // about to, so that clients will reject it.
 func (c *CertificateMonitor) CheckExpiry() error {
-	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.timeToMarkPodNotReady()) {
+	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.notReadyAt()) {
 		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
 			v.notAfter.Format(time.RFC3339))
 	}
@@ -102,9 +101,9 @@ func (c *CertificateMonitor) Problems() []Problem {
 	case now.After(v.notAfter):
 		p.Reason, p.TrafficImpact, p.Since = "the workload certificate expired at "+expiry+
 			" and has not been renewed; clients reject it", ServesNone, v.notAfter
-	case now.After(v.timeToMarkPodNotReady()):
+	case now.After(v.notReadyAt()):
 		p.Reason, p.TrafficImpact, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
-			"; the pod is no longer ready", ServesNone, v.timeToMarkPodNotReady()
+			"; the pod is no longer ready", ServesNone, v.notReadyAt()
 	default:
 		p.Reason, p.Since, p.ReportAfter = "the workload certificate has not been renewed; clients "+
 			"will reject it "+

@@ -36,7 +36,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// Options holds the dependencies of an [ConfigUpdater].
+// Options holds the dependencies of an [Updater].
 type Options struct {
 	CompilerOptions config.Options
 	Secrets         *identity.SecretStore
@@ -47,34 +47,34 @@ type Options struct {
 	// that may differ from the previous Config. The returned error identifies a
 	// port that could not be bound.
 	ActivateConfig  func(p *compiled.Config, clusters iter.Seq[string]) error
-	MemoryReclaimer *memory.FreeMemoryReleaser
-	ProblemNotifier problems.Notifier // signaled when [ConfigUpdater.Problems] may have changed
+	MemoryReclaimer *memory.Releaser
+	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
 	Log             *slog.Logger
 }
 
-// A ConfigUpdater turns xDS updates from istiod into the active Config.
+// A Updater turns xDS updates from istiod into the active Config.
 //
-// The xDS client calls [ConfigUpdater.Apply], which validates, stores and
-// compiles each update, so that the response to istiod can report unsupported
-// configuration. [ConfigUpdater.Run] runs in a separate goroutine. It compiles
-// when endpoints or secrets arrive, and activates the result.
-type ConfigUpdater struct {
+// The xDS client calls [Updater.Apply], which validates, stores and compiles
+// each update, so that the response to istiod can report unsupported
+// configuration. [Updater.Run] runs in a separate goroutine. It compiles when
+// endpoints or secrets arrive, and activates the result.
+type Updater struct {
 	Options
 	XDS *xdsclient.Client // must be set before Run
 
 	// CompileCount is the number of compilations. Like the next two fields, it
 	// is read by the admin endpoints and metrics.
-	CompileCount           atomic.Uint64
-	LastCompileNanos       atomic.Int64 // duration of the last compilation
-	LastActivatedUnixNanos atomic.Int64 // Unix nanoseconds; 0 before the first
+	CompileCount       atomic.Uint64
+	LastCompileNanos   atomic.Int64 // duration of the last compilation
+	ActivatedUnixNanos atomic.Int64 // Unix nanoseconds; 0 before the first
 
 	compiler          *config.Compiler
-	resourceValidator *config.ResourceValidator // used only by Apply
-	updateNotifier    problems.Notifier         // wakes Run when an update arrives
+	resourceValidator *config.Validator // used only by Apply
+	updateNotifier    problems.Notifier // wakes Run when an update arrives
 
 	mu             sync.Mutex
 	resources      config.Resources
-	pendingChanges config.ChangedResourceNames // since the last compilation
+	pendingChanges config.Changes // since the last compilation
 	latestConfig   *compiled.Config
 	// recompiledClusters holds the clusters touched by compilations that Run
 	// has not seen yet.
@@ -83,14 +83,14 @@ type ConfigUpdater struct {
 
 	// unsupportedConfigReport holds the faults of the active Config, as of the
 	// last activeConfigReport call while that Config was the newest.
-	unsupportedConfigReport *config.UnsupportedConfigReport
+	unsupportedConfigReport *config.Report
 
-	// clustersChangedSinceActivation holds the clusters that may differ from
-	// the active Config or have been removed. Only Run uses it.
-	clustersChangedSinceActivation map[string]bool
-	emptyConfigDelayer             emptyConfigDelayer
-	receivedBytes                  atomic.Int64 // since the last activation
-	bindErr                        atomic.Pointer[error]
+	// changedClusters holds the clusters that may differ from the active Config
+	// or have been removed. Only Run uses it.
+	changedClusters    map[string]bool
+	emptyConfigDelayer emptyConfigDelayer
+	receivedBytes      atomic.Int64 // since the last activation
+	bindErr            atomic.Pointer[error]
 }
 
 // secretRetentionDelay is how long a secret is kept after the configuration
@@ -98,19 +98,19 @@ type ConfigUpdater struct {
 const secretRetentionDelay = 5 * time.Second
 
 // New returns an Updater that has no configuration yet.
-func New(o Options) *ConfigUpdater {
-	return &ConfigUpdater{
-		Options: o, unsupportedConfigReport: &config.UnsupportedConfigReport{}, compiler: config.New(o.CompilerOptions),
+func New(o Options) *Updater {
+	return &Updater{
+		Options: o, unsupportedConfigReport: &config.Report{}, compiler: config.New(o.CompilerOptions),
 		resourceValidator: config.NewResourceValidator(),
-		pendingChanges:    config.ChangedResourceNames{}, updateNotifier: problems.NewNotifier(),
-		recompiledClusters: map[string]bool{}, clustersChangedSinceActivation: map[string]bool{},
-		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: delayBeforeApplyingEmptyConfig},
+		pendingChanges:    config.Changes{}, updateNotifier: problems.NewNotifier(),
+		recompiledClusters: map[string]bool{}, changedClusters: map[string]bool{},
+		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 
 // Apply implements [xdsclient.Handler]. It validates and stores the resources
 // in up, and returns a rejection for each validation error.
-func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
+func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	switch up.TypeURL {
 	case xdsclient.TypeWorkload:
 		return u.ApplyWorkloads(up)
@@ -122,7 +122,7 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	for _, r := range up.Changed {
 		u.receivedBytes.Add(int64(r.Len()))
 		accepted, invalid := u.resourceValidator.ValidateUpdate(up.TypeURL, r.Name,
-			config.Resource{Serialized: r.Value, SerializedProtoFields: r.Fields},
+			config.Resource{Serialized: r.Value, Fields: r.Fields},
 			u.getLastAcceptedResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
@@ -151,13 +151,13 @@ func (u *ConfigUpdater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 
 // getLastAcceptedResource returns the last accepted version of the named
 // resource, or the zero Resource if there is none.
-func (u *ConfigUpdater) getLastAcceptedResource(typeURL, name string) config.Resource {
+func (u *Updater) getLastAcceptedResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.resources.ByType(typeURL, false)[name]
 }
 
-func (u *ConfigUpdater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
+func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	var rejected []xdsclient.Rejection
 	for _, r := range up.Changed {
 		m, err := r.Message()
@@ -182,7 +182,7 @@ func (u *ConfigUpdater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection
 // ScheduleRecompile schedules a recompilation because something that a filter
 // was waiting for, such as a Wasm module, has changed. It may be called from
 // any goroutine.
-func (u *ConfigUpdater) ScheduleRecompile() {
+func (u *Updater) ScheduleRecompile() {
 	u.mu.Lock()
 	u.pendingChanges[xdsclient.TypeExtensionConfig] = append(u.pendingChanges[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
@@ -190,7 +190,7 @@ func (u *ConfigUpdater) ScheduleRecompile() {
 }
 
 // Run compiles and activates configuration changes until ctx is canceled.
-func (u *ConfigUpdater) Run(ctx context.Context) error {
+func (u *Updater) Run(ctx context.Context) error {
 	// Readiness and warming clusters may depend on a secret.
 	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.updateNotifier.Notify() })
 	defer cancel()
@@ -213,7 +213,7 @@ func (u *ConfigUpdater) Run(ctx context.Context) error {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
-		if u.LastActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(p) {
+		if u.ActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(p) {
 			u.activateConfig(p)
 		}
 	}
@@ -222,11 +222,11 @@ func (u *ConfigUpdater) Run(ctx context.Context) error {
 // compilePendingXDSChanges compiles any pending xDS changes and returns the
 // newest Config. It records the names of the recompiled clusters, so that they
 // are updated when that Config is activated.
-func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
+func (u *Updater) compilePendingXDSChanges() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
-	maps.Copy(u.clustersChangedSinceActivation, u.recompiledClusters)
+	maps.Copy(u.changedClusters, u.recompiledClusters)
 	u.recompiledClusters = map[string]bool{}
 	return p
 }
@@ -234,7 +234,7 @@ func (u *ConfigUpdater) compilePendingXDSChanges() *compiled.Config {
 // nextWarmingDeadlineChan returns a channel that fires at the next deadline of
 // a warming cluster or filter chain, which is one that is waiting for an xDS
 // resource. It returns nil if nothing is warming.
-func (u *ConfigUpdater) nextWarmingDeadlineChan() <-chan time.Time {
+func (u *Updater) nextWarmingDeadlineChan() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if next := u.compiler.NextWarmingDeadline(); !next.IsZero() {
@@ -247,12 +247,12 @@ func (u *ConfigUpdater) nextWarmingDeadlineChan() <-chan time.Time {
 // returns the newest Config. The caller must hold u.mu. Compiling one endpoint
 // change takes milliseconds, so holding the lock does not noticeably delay the
 // response to the next push.
-func (u *ConfigUpdater) compile() *compiled.Config {
+func (u *Updater) compile() *compiled.Config {
 	changes := u.pendingChanges
 	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latestConfig != nil {
 		return u.latestConfig
 	}
-	u.pendingChanges = config.ChangedResourceNames{}
+	u.pendingChanges = config.Changes{}
 	began := time.Now()
 	p := u.compiler.CompileIncrementally(u.resources, changes)
 	u.CompileCount.Add(1)
@@ -270,7 +270,7 @@ func (u *ConfigUpdater) compile() *compiled.Config {
 // updateSubscriptions subscribes to the endpoints, extension configs, routes
 // and secrets that the compiled configuration refers to. The caller must hold
 // u.mu.
-func (u *ConfigUpdater) updateSubscriptions() {
+func (u *Updater) updateSubscriptions() {
 	added, removed := u.compiler.EDSChanges()
 	// If the cluster returns, it must wait for a new assignment.
 	for _, name := range removed {
@@ -296,7 +296,7 @@ func (u *ConfigUpdater) updateSubscriptions() {
 // It also deletes the stored resources of that type with any other name. istiod
 // no longer sends updates or removals for those, so an outdated copy could take
 // effect if its name were used again.
-func (u *ConfigUpdater) setSubscription(typeURL string, names []string) {
+func (u *Updater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
 	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
 		_, subscribed := slices.BinarySearch(names, name)
@@ -307,7 +307,7 @@ func (u *ConfigUpdater) setSubscription(typeURL string, names []string) {
 // isInitialConfigComplete reports whether p is complete enough to become the
 // proxy's first active configuration. Like Envoy, the proxy waits indefinitely
 // for its first listeners, clusters and endpoints.
-func (u *ConfigUpdater) isInitialConfigComplete(p *compiled.Config) bool {
+func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
 		return false
@@ -320,19 +320,19 @@ func (u *ConfigUpdater) isInitialConfigComplete(p *compiled.Config) bool {
 	return true
 }
 
-func (u *ConfigUpdater) activateConfig(p *compiled.Config) {
-	err := u.ActivateConfig(p, maps.Keys(u.clustersChangedSinceActivation))
-	u.clustersChangedSinceActivation = map[string]bool{}
+func (u *Updater) activateConfig(p *compiled.Config) {
+	err := u.ActivateConfig(p, maps.Keys(u.changedClusters))
+	u.changedClusters = map[string]bool{}
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.
-	u.LastActivatedUnixNanos.Store(time.Now().UnixNano())
+	u.ActivatedUnixNanos.Store(time.Now().UnixNano())
 	u.MemoryReclaimer.OnXDSConfigApplied(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
 	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
 
 // pruneSecrets removes the secrets that the active configuration does not refer
 // to.
-func (u *ConfigUpdater) pruneSecrets() {
+func (u *Updater) pruneSecrets() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latestConfig != u.ActiveConfig.Load() {
@@ -347,16 +347,16 @@ func (u *ConfigUpdater) pruneSecrets() {
 
 // BindError returns the error for a port of the active configuration that could
 // not be bound, or nil if all ports are open.
-func (u *ConfigUpdater) BindError() error {
+func (u *Updater) BindError() error {
 	if e := u.bindErr.Load(); e != nil {
 		return *e
 	}
 	return nil
 }
 
-// UnsupportedConfigReport returns the unsupported-configuration report for the
-// most recently compiled configuration.
-func (u *ConfigUpdater) UnsupportedConfigReport() *config.UnsupportedConfigReport {
+// ConfigReport returns the unsupported-configuration report for the most
+// recently compiled configuration.
+func (u *Updater) ConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.Report()

@@ -46,7 +46,7 @@ func edsClusterJSON(name, fields string) string {
 // A configUpdaterFixture is a running Updater whose xDS client never connects.
 // The test delivers the updates.
 type configUpdaterFixture struct {
-	*ConfigUpdater
+	*Updater
 	t *testing.T
 
 	changedClusters []string // passed to the last call of ActivateConfig
@@ -58,9 +58,9 @@ type configUpdaterFixture struct {
 func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		u := &configUpdaterFixture{t: t}
-		u.ConfigUpdater = New(Options{
+		u.Updater = New(Options{
 			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
-			MemoryReclaimer: &memory.FreeMemoryReleaser{}, ProblemNotifier: problems.NewNotifier(),
+			MemoryReclaimer: &memory.Releaser{}, ProblemNotifier: problems.NewNotifier(),
 			Log: slog.New(slog.DiscardHandler),
 			ActivateConfig: func(p *compiled.Config, clusters iter.Seq[string]) error {
 				u.ActiveConfig.Store(p)
@@ -72,7 +72,7 @@ func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixt
 		u.ActiveConfig.Store(&compiled.Config{})
 		u.XDS = testutil.Must(xdsclient.New(xdsclient.Config{
 			Target: "127.0.0.1:0", Plaintext: true, Node: &corev3.Node{Id: "waypoint"},
-		}, u.ConfigUpdater))
+		}, u.Updater))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() { _ = u.Run(ctx) }() // always returns nil
@@ -84,7 +84,7 @@ func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixt
 // rejections.
 func (u *configUpdaterFixture) pushResource(typeURL, name, text string) []xdsclient.Rejection {
 	u.t.Helper()
-	m := config.NewProtoForTypeURL(typeURL)
+	m := config.NewMessage(typeURL)
 	testutil.NoError(u.t, protojson.Unmarshal([]byte(text), m))
 	defer synctest.Wait()
 	return u.Apply(&xdsclient.Update{TypeURL: typeURL, Changed: []*xdsclient.Resource{
@@ -114,7 +114,7 @@ func (u *configUpdaterFixture) pushFirstConfig() {
 		{xdsclient.TypeEndpoint, cartClusterName, endpointsJSON},
 	} {
 		u.mustPush(r[0], r[1], r[2])
-		if got, want := u.LastActivatedUnixNanos.Load() != 0, i == 2; got != want {
+		if got, want := u.ActivatedUnixNanos.Load() != 0, i == 2; got != want {
 			u.t.Fatalf("after %s: activated = %v, want %v", xdsclient.ShortType(r[0]), got, want)
 		}
 	}
@@ -164,10 +164,9 @@ func TestRecreatedClusterWaitsForNewEndpoints(t *testing.T) {
 }
 
 // TestEmptyConfigIsAppliedAfterDelay tests a push that removes the last
-// listener. The ConfigUpdater must keep the old configuration for
-// delayBeforeApplyingEmptyConfig, and report the push to istiod in a NACK
-// during that time. After the delay, it must apply the removal without another
-// push.
+// listener. The Updater must keep the old configuration for emptyConfigDelay,
+// and report the push to istiod in a NACK during that time. After the delay, it
+// must apply the removal without another push.
 func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 	runWithConfigUpdater(t, func(t *testing.T, u *configUpdaterFixture) {
 		u.pushFirstConfig()
@@ -175,7 +174,7 @@ func TestEmptyConfigIsAppliedAfterDelay(t *testing.T) {
 		for _, step := range []struct {
 			wait time.Duration
 			want int
-		}{{delayBeforeApplyingEmptyConfig - time.Second, 1}, {time.Second, 0}} {
+		}{{emptyConfigDelay - time.Second, 1}, {time.Second, 0}} {
 			time.Sleep(step.wait)
 			synctest.Wait()
 			listeners, nacks := len(u.ActiveConfig.Load().Listeners), u.Behind(xdsclient.TypeListener)

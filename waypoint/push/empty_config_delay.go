@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// delayBeforeApplyingEmptyConfig is how long an empty configuration is held
-// back. An istiod that has lost its view of the cluster usually recovers within
-// a minute or two. If the Gateway was really deleted, its pods are deleted too.
-const delayBeforeApplyingEmptyConfig = 3 * time.Minute
+// emptyConfigDelay is how long an empty configuration is held back. An istiod
+// that has lost its view of the cluster usually recovers within a minute or
+// two. If the Gateway was really deleted, its pods are deleted too.
+const emptyConfigDelay = 3 * time.Minute
 
 // An emptyConfigDelayer postpones a push that would remove all listeners or all
 // clusters from a serving waypoint. Such a push is presumably a mistake by an
@@ -27,21 +27,20 @@ type emptyConfigDelayer struct {
 	log   *slog.Logger
 	delay time.Duration
 
-	mu                      sync.Mutex
-	delayedUpdateForReport  config.UnappliedResource // zero if nothing is delayed
-	applyEmptyConfigAt      time.Time
-	receivedOnXDSStreamID   uint64 // the stream that delivered it
-	wasResentAfterReconnect bool   // repeated on another stream
+	mu                    sync.Mutex
+	delayed               config.UnappliedResource // zero if nothing is delayed
+	applyEmptyConfigAt    time.Time
+	receivedOnXDSStreamID uint64 // the stream that delivered it
+	resent                bool   // repeated on another stream
 }
 
-// removesAllListenersOrClusters reports whether nextConfig removes every
-// listener or every cluster of activeConfig, and returns a description of the
-// removal.
-func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
+// emptiesConfig reports whether nextConfig removes every listener or every
+// cluster of activeConfig, and returns a description of the removal.
+func emptiesConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
 			Resource: "every " + removed, Reason: "istiod removed every " + removed,
-			ServesLastGoodVersion: true, TypeURL: url,
+			ServesLastGood: true, TypeURL: url,
 		}, true
 	}
 	switch {
@@ -61,24 +60,23 @@ func removesAllListenersOrClusters(activeConfig, nextConfig *compiled.Config) (c
 func (w *emptyConfigDelayer) computeRemainingDelay(
 	activeConfig, nextConfig *compiled.Config, stream uint64,
 ) time.Duration {
-	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
+	removed, empty := emptiesConfig(activeConfig, nextConfig)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	began := w.delayedUpdateForReport.Resource != ""
+	began := w.delayed.Resource != ""
 	switch {
 	case !empty:
-		w.delayedUpdateForReport = config.UnappliedResource{}
+		w.delayed = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.applyEmptyConfigAt, w.receivedOnXDSStreamID, w.wasResentAfterReconnect = time.Now().Add(w.delay),
-			stream, false
-	case w.wasResentAfterReconnect || !time.Now().Before(w.applyEmptyConfigAt):
+		w.applyEmptyConfigAt, w.receivedOnXDSStreamID, w.resent = time.Now().Add(w.delay), stream, false
+	case w.resent || !time.Now().Before(w.applyEmptyConfigAt):
 		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
-			"confirmed", w.wasResentAfterReconnect)
-		w.delayedUpdateForReport = config.UnappliedResource{}
+			"confirmed", w.resent)
+		w.delayed = config.UnappliedResource{}
 		return 0
 	}
-	w.delayedUpdateForReport = removed
+	w.delayed = removed
 	return max(time.Until(w.applyEmptyConfigAt), time.Millisecond)
 }
 
@@ -94,14 +92,14 @@ func (w *emptyConfigDelayer) confirmEmptyConfig(
 ) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedUpdateForReport.TypeURL != typeURL || w.delayedUpdateForReport.Resource == "" ||
-		w.wasResentAfterReconnect ||
+	if w.delayed.TypeURL != typeURL || w.delayed.Resource == "" ||
+		w.resent ||
 		stream == w.receivedOnXDSStreamID {
 		return false
 	}
-	removed, empty := removesAllListenersOrClusters(activeConfig, nextConfig)
-	w.wasResentAfterReconnect = empty && removed.TypeURL == typeURL
-	return w.wasResentAfterReconnect
+	removed, empty := emptiesConfig(activeConfig, nextConfig)
+	w.resent = empty && removed.TypeURL == typeURL
+	return w.resent
 }
 
 // describeDelayedConfig returns one entry if the proxy is postponing a push
@@ -110,10 +108,10 @@ func (w *emptyConfigDelayer) confirmEmptyConfig(
 func (w *emptyConfigDelayer) describeDelayedConfig() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.delayedUpdateForReport.Resource == "" {
+	if w.delayed.Resource == "" {
 		return nil
 	}
-	held := w.delayedUpdateForReport
+	held := w.delayed
 	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again "+
 		"after a reconnect", held.Reason, w.applyEmptyConfigAt.Format(time.RFC3339))
 	return []config.UnappliedResource{held}

@@ -49,14 +49,14 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 			true,
 		},
 		"most of the time passes": {
-			noListener, func(*emptyConfigDelayer) { time.Sleep(delayBeforeApplyingEmptyConfig - time.Second) }, false,
+			noListener, func(*emptyConfigDelayer) { time.Sleep(emptyConfigDelay - time.Second) }, false,
 		},
 		"all of it passes": {
-			noListener, func(*emptyConfigDelayer) { time.Sleep(delayBeforeApplyingEmptyConfig) }, true,
+			noListener, func(*emptyConfigDelayer) { time.Sleep(emptyConfigDelay) }, true,
 		},
 		"they come back in between": {
 			noListener, func(w *emptyConfigDelayer) {
-				time.Sleep(delayBeforeApplyingEmptyConfig)
+				time.Sleep(emptyConfigDelay)
 				w.computeRemainingDelay(full, full, 1)
 			},
 			false,
@@ -64,13 +64,13 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &emptyConfigDelayer{log: slog.New(slog.DiscardHandler), delay: delayBeforeApplyingEmptyConfig}
+				w := &emptyConfigDelayer{log: slog.New(slog.DiscardHandler), delay: emptyConfigDelay}
 				if w.computeRemainingDelay(full, full, 1) != 0 || len(w.describeDelayedConfig()) != 0 {
 					t.Fatal("a complete config was delayed, want it applied at once")
 				}
-				if wait := w.computeRemainingDelay(full, c.next, 1); wait != delayBeforeApplyingEmptyConfig ||
+				if wait := w.computeRemainingDelay(full, c.next, 1); wait != emptyConfigDelay ||
 					len(w.describeDelayedConfig()) != 1 {
-					t.Fatalf("delay = %v, want %v and one delayed config", wait, delayBeforeApplyingEmptyConfig)
+					t.Fatalf("delay = %v, want %v and one delayed config", wait, emptyConfigDelay)
 				}
 				c.event(w)
 				if got := w.computeRemainingDelay(full, c.next, 2) == 0; got != c.wantActive ||

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// maxNamesPerNACKReason limits how many parts of the configuration a NACK lists
-// by name if they were rejected for the same reason.
-const maxNamesPerNACKReason = 5
+// maxNACKNames limits how many parts of the configuration a NACK lists by name
+// if they were rejected for the same reason.
+const maxNACKNames = 5
 
 // Behind implements [xdsclient.PartialHandler]. It returns the errors for a
 // NACK of the resource type typeURL. A filter chain, cluster or other part of
@@ -24,7 +24,7 @@ const maxNamesPerNACKReason = 5
 //
 // A feature that only this proxy lacks is not reported to istiod if the Service
 // that uses it has never worked.
-func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
+func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
 	latest := u.latestConfig
 	u.mu.Unlock()
@@ -39,11 +39,11 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
 	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), u.listUnappliedResources()...) {
-		if x.TypeURL != typeURL || !x.ServesLastGoodVersion && !x.ShouldReportToIstiod {
+		if x.TypeURL != typeURL || !x.ServesLastGood && !x.ShouldReportToIstiod {
 			continue
 		}
 		details := x.Reason + " (it fails closed)"
-		if x.ServesLastGoodVersion {
+		if x.ServesLastGood {
 			details = x.Reason + " (the last valid version stays active)"
 		}
 		key := reason{x.Name, x.Reason}
@@ -51,13 +51,13 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		case parts[key] == 1:
 			outIndex[key] = len(out)
 			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
-		case parts[key] <= maxNamesPerNACKReason:
+		case parts[key] <= maxNACKNames:
 			out[outIndex[key]].Field += "; " + x.Resource
 		}
 	}
 	for key, n := range parts {
-		if n > maxNamesPerNACKReason {
-			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxNamesPerNACKReason)
+		if n > maxNACKNames {
+			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxNACKNames)
 		}
 	}
 	return out
@@ -65,16 +65,16 @@ func (u *ConfigUpdater) Behind(typeURL string) (out []xdsclient.Rejection) {
 
 // listUnappliedResources returns the parts of the most recently compiled
 // configuration that could not be applied.
-func (u *ConfigUpdater) listUnappliedResources() []config.UnappliedResource {
+func (u *Updater) listUnappliedResources() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.compiler.ReportConfigProblems().UnappliedResources
+	return u.compiler.ReportConfigProblems().Unapplied
 }
 
 // Problems implements [problems.CheckFunc]. It returns the configuration that
 // is not applied or is applied only approximately, and any failure to bind a
 // port.
-func (u *ConfigUpdater) Problems() (all []problems.Problem) {
+func (u *Updater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
 		all = append(all, problems.Problem{
 			Kind: problems.PortClosed, Reason: err.Error(), TrafficImpact: problems.ServesNone,
@@ -86,7 +86,7 @@ func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 			AffectedScope: b.Resource,
 			TrafficImpact: problems.ServesNone,
 		}
-		if b.ServesLastGoodVersion {
+		if b.ServesLastGood {
 			p.Kind, p.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
 		}
 		all = append(all, p)
@@ -108,12 +108,12 @@ func (u *ConfigUpdater) Problems() (all []problems.Problem) {
 				Kind:          problems.ExtensionSkipped,
 				Reason:        reason,
 				Hint:          "Fix the plugin. Until then, its checks and limits do not apply.",
-				AffectedScope: n.ResourceKindAndName,
+				AffectedScope: n.Resource,
 				TrafficImpact: problems.ServesAll,
 			})
 		default:
 			noted[reason] = true
-			inexact(n.Text, n.ResourceKindAndName)
+			inexact(n.Text, n.Resource)
 		}
 	}
 	for _, e := range report.UnsupportedFields {
@@ -152,7 +152,7 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 // result. The problem tracker is woken after each configuration update and then
 // calls this method, so that result normally describes the active
 // configuration.
-func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
+func (u *Updater) activeConfigReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latestConfig == u.ActiveConfig.Load() {
@@ -164,8 +164,8 @@ func (u *ConfigUpdater) activeConfigReport() *config.UnsupportedConfigReport {
 // allUnappliedXDSResources returns all configuration from istiod that is not
 // active: a delayed empty configuration, parts that fail closed or use their
 // last good version, and resources that were rejected entirely.
-func (u *ConfigUpdater) allUnappliedXDSResources() []config.UnappliedResource {
-	out := append(u.emptyConfigDelayer.describeDelayedConfig(), u.activeConfigReport().UnappliedResources...)
+func (u *Updater) allUnappliedXDSResources() []config.UnappliedResource {
+	out := append(u.emptyConfigDelayer.describeDelayedConfig(), u.activeConfigReport().Unapplied...)
 	for _, url := range u.XDS.Types() {
 		// This runs after every push, so avoid scanning many resources.
 		if u.XDS.Stats(url).Rejected == 0 {
@@ -174,7 +174,7 @@ func (u *ConfigUpdater) allUnappliedXDSResources() []config.UnappliedResource {
 		for _, e := range u.XDS.Failures(url) {
 			out = append(out, config.UnappliedResource{
 				Resource: url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name, Reason: e.Failure.Details,
-				ServesLastGoodVersion: e.Accepted != nil,
+				ServesLastGood: e.Accepted != nil,
 			})
 		}
 	}

@@ -7,14 +7,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An ActionOnOpenTraffic specifies whether an open request or connection is
-// kept, drained or denied after a configuration push. A greater value is more
-// severe.
-type ActionOnOpenTraffic uint8
+// An Action specifies whether an open request or connection is kept, drained or
+// denied after a configuration push. A greater value is more severe.
+type Action uint8
 
 const (
 	// Keep means that the push does not affect the request or connection.
-	Keep ActionOnOpenTraffic = iota
+	Keep Action = iota
 	// Drain means that the new configuration might not admit the request or
 	// connection. It may continue for the drain time.
 	Drain
@@ -25,14 +24,14 @@ const (
 // A Decision is the outcome of checking an open request or connection against a
 // new configuration. The zero value is [Keep].
 type Decision struct {
-	Action ActionOnOpenTraffic
+	Action Action
 	// PolicyDenial describes the policy's decision. It is set only for [Deny].
 	PolicyDenial *filter.Denial
 }
 
-// StricterOf returns the more severe of two results, or r if they are equally
+// Stricter returns the more severe of two results, or r if they are equally
 // severe.
-func (r Decision) StricterOf(other Decision) Decision {
+func (r Decision) Stricter(other Decision) Decision {
 	if other.Action > r.Action {
 		return other
 	}
@@ -52,10 +51,10 @@ const DrainSettingName = "drainDuration"
 // zero value is stopped. It is not safe for concurrent use.
 type DrainTimer struct{ timer *time.Timer }
 
-// StartIfNotRunning calls f in its own goroutine after drainTime, or after
+// Start calls f in its own goroutine after drainTime, or after
 // [DefaultDrainTime] if drainTime is zero. It does nothing if the timer is
 // already started, so later pushes do not extend the drain.
-func (t *DrainTimer) StartIfNotRunning(drainTime time.Duration, f func()) {
+func (t *DrainTimer) Start(drainTime time.Duration, f func()) {
 	if t.timer == nil {
 		t.timer = time.AfterFunc(cmp.Or(drainTime, DefaultDrainTime), f)
 	}

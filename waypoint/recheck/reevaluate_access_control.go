@@ -6,68 +6,66 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A FilterConfigHash identifies the configuration of a filter. Filters with
-// equal keys behave alike.
-type FilterConfigHash [16]byte
+// A ConfigHash identifies the configuration of a filter. Filters with equal
+// keys behave alike.
+type ConfigHash [16]byte
 
-// AccessControlFilterList lists the HTTP filters or network filters of a filter
-// chain that affect whether a request or connection is allowed. After a
-// configuration push, the old and the new list are compared to decide whether
-// open requests may continue. The list is immutable once built. A nil
-// *AccessControlFilterList is an empty list.
-type AccessControlFilterList struct {
-	runOnceFilters         []runOnceFilter
-	reevaluableRBACFilters []rbacFilterEntry
+// Plan lists the HTTP filters or network filters of a filter chain that affect
+// whether a request or connection is allowed. After a configuration push, the
+// old and the new list are compared to decide whether open requests may
+// continue. The list is immutable once built. A nil *Plan is an empty list.
+type Plan struct {
+	runOnceFilters []runOnceFilter
+	policies       []rbacFilterEntry
 }
 
 // A runOnceFilter is a filter that can reject a request or change its
 // attributes. Unlike an RBAC filter, it cannot be run again on a request that
 // is already in flight.
 type runOnceFilter struct {
-	filterConfigHash FilterConfigHash
+	filterConfigHash ConfigHash
 	// affectsAuthorization is true if the filter can reject a request, or if
 	// its output reaches a filter that can.
 	affectsAuthorization bool
 }
 
 type rbacFilterEntry struct {
-	configHash FilterConfigHash
-	rbacFilter filter.StatelessAuthzFilter
-	// numPrecedingNonRBACFilters is the number of stages that run before the
-	// policy.
-	numPrecedingNonRBACFilters int
+	configHash ConfigHash
+	rbacFilter filter.Reevaluator
+	// stage is the number of stages that run before the policy.
+	stage int
 }
 
-// AppendFilterThatCanDeny appends a filter that can reject a request, such as
-// ext_authz, to the list.
-func (p *AccessControlFilterList) AppendFilterThatCanDeny(key FilterConfigHash) {
-	p.AddRequestMutatingFilter(key)
+// AddGuard appends a filter that can reject a request, such as ext_authz, to
+// the list.
+func (p *Plan) AddGuard(key ConfigHash) {
+	p.AddTransformer(key)
 	for i := range p.runOnceFilters {
 		p.runOnceFilters[i].affectsAuthorization = true
 	}
 }
 
-// AddRequestMutatingFilter appends a filter that can change a request's
-// attributes, such as its headers, but never rejects a request. key is the hash
-// of the filter's configuration.
-func (p *AccessControlFilterList) AddRequestMutatingFilter(key FilterConfigHash) {
+// AddTransformer appends a filter that can change a request's attributes, such
+// as its headers, but never rejects a request. key is the hash of the filter's
+// configuration.
+func (p *Plan) AddTransformer(key ConfigHash) {
 	p.runOnceFilters = append(p.runOnceFilters, runOnceFilter{filterConfigHash: key})
 }
 
-// AddRBACFilter appends an RBAC filter.
-func (p *AccessControlFilterList) AddRBACFilter(key FilterConfigHash, f filter.StatelessAuthzFilter) {
-	p.reevaluableRBACFilters = append(p.reevaluableRBACFilters, rbacFilterEntry{key, f, len(p.runOnceFilters)})
+// AddRBAC appends an RBAC filter.
+func (p *Plan) AddRBAC(key ConfigHash, f filter.Reevaluator) {
+	p.policies = append(p.policies, rbacFilterEntry{key, f, len(p.runOnceFilters)})
 }
 
-// FiltersEqualIgnoringRBAC reports whether the lists a and b have the same
-// filters in the same order, ignoring RBAC filters.
-func FiltersEqualIgnoringRBAC(a, b *AccessControlFilterList) bool {
+// EqualExceptRBAC reports whether the lists a and b have the same filters in
+// the same order, ignoring RBAC filters.
+func EqualExceptRBAC(a, b *Plan) bool {
 	return slices.Equal(a.emptyIfNil().runOnceFilters, b.emptyIfNil().runOnceFilters)
 }
 
-func (p *AccessControlFilterList) emptyIfNil() *AccessControlFilterList {
+func (p *Plan) emptyIfNil() *Plan {
 	if p == nil {
-		return &AccessControlFilterList{}
+		return &Plan{}
 	}
 	return p
 }
@@ -75,11 +73,10 @@ func (p *AccessControlFilterList) emptyIfNil() *AccessControlFilterList {
 // CheckConnection decides whether an open connection is kept, drained or denied
 // after a configuration push. It compares the network filters that originally
 // allowed the connection with the current ones.
-func CheckConnection(old, current *AccessControlFilterList, c *filter.Conn) Decision {
-	return recheckAgainstNewFilters(old, current,
-		func(p filter.StatelessAuthzFilter, _ int, stale bool) (*filter.Denial, bool) {
-			return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
-		})
+func CheckConnection(old, current *Plan, c *filter.Conn) Decision {
+	return compare(old, current, func(p filter.Reevaluator, _ int, stale bool) (*filter.Denial, bool) {
+		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
+	})
 }
 
 // A rbacEvaluatorFunc evaluates the RBAC filter p for a request that is already
@@ -90,26 +87,26 @@ func CheckConnection(old, current *AccessControlFilterList, c *filter.Conn) Deci
 // the copy to evaluate p on. stale is true if the new configuration's filters
 // might have modified the request differently. The result certain is false if
 // no reliable decision is possible.
-type rbacEvaluatorFunc func(p filter.StatelessAuthzFilter, stages int, stale bool) (denial *filter.Denial, certain bool)
+type rbacEvaluatorFunc func(p filter.Reevaluator, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// recheckAgainstNewFilters decides whether an in-flight request or connection
-// is kept, drained or denied after a push. old lists the filters that it
-// passed, and current lists the filters of the new configuration.
+// compare decides whether an in-flight request or connection is kept, drained
+// or denied after a push. old lists the filters that it passed, and current
+// lists the filters of the new configuration.
 //
 // Non-RBAC filters cannot be run again. The function only checks that each
 // current one appears among the old ones, in the same order. RBAC filters can
 // be run again, and the function calls evaluate to do so.
-func recheckAgainstNewFilters(old, current *AccessControlFilterList, evaluate rbacEvaluatorFunc) (result Decision) {
+func compare(old, current *Plan, evaluate rbacEvaluatorFunc) (result Decision) {
 	if old == current {
 		return result
 	}
 	old, current = old.emptyIfNil(), current.emptyIfNil()
 	// passed counts the old stages up to the last match.
 	passed, stale := 0, false
-	policies := current.reevaluableRBACFilters
+	policies := current.policies
 	for position := 0; ; position++ {
-		for ; len(policies) > 0 && policies[0].numPrecedingNonRBACFilters == position; policies = policies[1:] {
-			if !stale && old.hasRBACFilterAtPosition(policies[0].configHash, position) {
+		for ; len(policies) > 0 && policies[0].stage == position; policies = policies[1:] {
+			if !stale && old.hasRBACAt(policies[0].configHash, position) {
 				continue
 			}
 			switch denial, certain := evaluate(policies[0].rbacFilter, passed, stale); {
@@ -134,8 +131,8 @@ func recheckAgainstNewFilters(old, current *AccessControlFilterList, evaluate rb
 	}
 }
 
-func (p *AccessControlFilterList) hasRBACFilterAtPosition(key FilterConfigHash, position int) bool {
-	return slices.ContainsFunc(p.reevaluableRBACFilters, func(q rbacFilterEntry) bool {
-		return q.configHash == key && q.numPrecedingNonRBACFilters == position
+func (p *Plan) hasRBACAt(key ConfigHash, position int) bool {
+	return slices.ContainsFunc(p.policies, func(q rbacFilterEntry) bool {
+		return q.configHash == key && q.stage == position
 	})
 }

@@ -42,28 +42,28 @@ func denialOrNil(denied bool) *filter.Denial {
 //	guard:NAME                        a non-RBAC filter that can reject requests
 //	user:VALUE, path:VALUE            a filter that sets x-user or the path
 //	deny-user:VALUE, deny-path:VALUE  an RBAC policy that denies that user or path
-func runSampleRequestThroughFilters(filters string) (*AccessControlFilterList, *SavedRequestAttributes) {
-	plan, snapshots := new(AccessControlFilterList), new(SavedRequestAttributes)
+func runSampleRequestThroughFilters(filters string) (*Plan, *Snapshots) {
+	plan, snapshots := new(Plan), new(Snapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
-	x.Request.Fields.SetByLowercaseName("x-user", "ann")
+	x.Request.Fields.SetByName("x-user", "ann")
 	snapshots.Save(x)
 	for spec := range strings.FieldsSeq(filters) {
-		var key FilterConfigHash
+		var key ConfigHash
 		copy(key[:], spec)
 		switch kind, value, _ := strings.Cut(spec, ":"); kind {
 		case "deny-user":
-			plan.AddRBACFilter(key, fakePolicyDenyingUser(value))
+			plan.AddRBAC(key, fakePolicyDenyingUser(value))
 			continue
 		case "deny-path":
-			plan.AddRBACFilter(key, fakePolicyDenyingPath(value))
+			plan.AddRBAC(key, fakePolicyDenyingPath(value))
 			continue
 		case "guard":
-			plan.AppendFilterThatCanDeny(key)
+			plan.AddGuard(key)
 		case "user":
-			plan.AddRequestMutatingFilter(key)
-			x.Request.Fields.SetByLowercaseName("x-user", value)
+			plan.AddTransformer(key)
+			x.Request.Fields.SetByName("x-user", value)
 		case "path":
-			plan.AddRequestMutatingFilter(key)
+			plan.AddTransformer(key)
 			x.Request.Path = value
 		}
 		snapshots.Save(x)
@@ -74,7 +74,7 @@ func runSampleRequestThroughFilters(filters string) (*AccessControlFilterList, *
 func TestEffectOfFilterChangesOnInFlightRequest(t *testing.T) {
 	for _, c := range []struct {
 		old, current string
-		want         ActionOnOpenTraffic
+		want         Action
 	}{
 		{"", "deny-path:/b", Keep},
 		{"", "deny-path:/a", Deny},
@@ -106,8 +106,8 @@ func TestEffectOfFilterChangesOnInFlightRequest(t *testing.T) {
 		old, snapshots := runSampleRequestThroughFilters(c.old)
 		current, _ := runSampleRequestThroughFilters(c.current)
 		clone := snapshots.Clone()
-		for name, s := range map[string]*SavedRequestAttributes{"snapshots": snapshots, "clone": &clone} {
-			if got := CheckRequest(old, current, s, ImmutableRequestAttributes{}); got.Action != c.want ||
+		for name, s := range map[string]*Snapshots{"snapshots": snapshots, "clone": &clone} {
+			if got := CheckRequest(old, current, s, FixedAttributes{}); got.Action != c.want ||
 				(got.PolicyDenial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
@@ -120,8 +120,8 @@ func TestEffectOfFilterChangesOnInFlightRequest(t *testing.T) {
 func TestResetClearsSnapshots(t *testing.T) {
 	x := &filter.Exchange{Request: &message.Head{Path: "/secret"}}
 	x.Metadata.SetString("jwt", "sub", "ann")
-	x.State.Set("key", "value", filter.NotSharedWithUpstream)
-	var s SavedRequestAttributes
+	x.State.Set("key", "value", filter.NotShared)
+	var s Snapshots
 	s.Save(x)
 	saved := &s.snapshots[0]
 	s.Reset()

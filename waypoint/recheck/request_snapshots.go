@@ -11,26 +11,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// SavedRequestAttributes records how a request's headers, metadata and filter
-// state looked as it passed through the filter chain. It holds one copy from
-// before the first filter, and one from after each non-RBAC filter listed in
-// [AccessControlFilterList].
+// Snapshots records how a request's headers, metadata and filter state looked
+// as it passed through the filter chain. It holds one copy from before the
+// first filter, and one from after each non-RBAC filter listed in [Plan].
 //
 // If a push adds an RBAC policy while the request is in flight, the proxy
 // evaluates the policy on the copy that matches the policy's position in the
 // chain. The zero value is empty. It is not safe for concurrent use.
-type SavedRequestAttributes struct{ snapshots []requestSnapshot }
+type Snapshots struct{ snapshots []snapshot }
 
-type requestSnapshot struct {
+type snapshot struct {
 	head            *message.Head
 	dynamicMetadata filter.DynamicMetadata
-	filterState     filter.FilterStateMap
+	filterState     filter.State
 }
 
 // Save appends a copy of the current headers, metadata and filter state of the
-// request x. It reuses the memory of snapshots that
-// [SavedRequestAttributes.Reset] has cleared.
-func (s *SavedRequestAttributes) Save(x *filter.Exchange) {
+// request x. It reuses the memory of snapshots that [Snapshots.Reset] has
+// cleared.
+func (s *Snapshots) Save(x *filter.Exchange) {
 	s.snapshots = slices.Grow(s.snapshots, 1)[:len(s.snapshots)+1]
 	last := &s.snapshots[len(s.snapshots)-1]
 	if last.head == nil {
@@ -42,7 +41,7 @@ func (s *SavedRequestAttributes) Save(x *filter.Exchange) {
 }
 
 // Reset clears all snapshots and keeps their memory.
-func (s *SavedRequestAttributes) Reset() {
+func (s *Snapshots) Reset() {
 	for i := range s.snapshots {
 		s.snapshots[i].head.Reset()
 		s.snapshots[i].dynamicMetadata.Reset()
@@ -55,8 +54,8 @@ func (s *SavedRequestAttributes) Reset() {
 // tunnel needs its own copy, because the memory of its CONNECT request is
 // reused while the tunnel is still open. The copy is read-only, so do not call
 // Save or Reset on it.
-func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
-	list := make([]requestSnapshot, len(s.snapshots))
+func (s *Snapshots) Clone() Snapshots {
+	list := make([]snapshot, len(s.snapshots))
 	for i := range list {
 		from, to := &s.snapshots[i], &list[i]
 		if i > 0 && equalRequestHeaders(from.head, s.snapshots[i-1].head) {
@@ -68,27 +67,25 @@ func (s *SavedRequestAttributes) Clone() SavedRequestAttributes {
 		to.dynamicMetadata.CopyFrom(&from.dynamicMetadata)
 		to.filterState.CopyFrom(&from.filterState)
 	}
-	return SavedRequestAttributes{list}
+	return Snapshots{list}
 }
 
-// A CONNECTRequestCache deduplicates the copies of CONNECT requests that open
-// tunnels keep for checking against new policies. The tunnels of one connection
-// usually have identical CONNECT requests, and a separate copy would be a fifth
-// of an idle tunnel's memory. The cache keeps the latest copy for each of a few
+// A ConnectCache deduplicates the copies of CONNECT requests that open tunnels
+// keep for checking against new policies. The tunnels of one connection usually
+// have identical CONNECT requests, and a separate copy would be a fifth of an
+// idle tunnel's memory. The cache keeps the latest copy for each of a few
 // connections. The zero value is ready to use and safe for concurrent use.
-type CONNECTRequestCache struct {
-	lastRequestByConnID [64]atomic.Pointer[SavedRequestAttributes]
+type ConnectCache struct {
+	last [64]atomic.Pointer[Snapshots]
 }
 
-// GetDeduplicatedCopy returns a read-only copy of s, the saved attributes of a
-// CONNECT request. If the previous tunnel on the same connection had equal
-// attributes and its copy is still cached, the method returns that copy instead
-// of allocating a new one.
-func (c *CONNECTRequestCache) GetDeduplicatedCopy(
-	connectionID uint64, s *SavedRequestAttributes,
-) *SavedRequestAttributes {
-	slot := &c.lastRequestByConnID[connectionID%uint64(len(c.lastRequestByConnID))]
-	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, equalRequestSnapshots) {
+// Intern returns a read-only copy of s, the saved attributes of a CONNECT
+// request. If the previous tunnel on the same connection had equal attributes
+// and its copy is still cached, the method returns that copy instead of
+// allocating a new one.
+func (c *ConnectCache) Intern(connectionID uint64, s *Snapshots) *Snapshots {
+	slot := &c.last[connectionID%uint64(len(c.last))]
+	if old := slot.Load(); old != nil && slices.EqualFunc(old.snapshots, s.snapshots, equalSnapshots) {
 		return old
 	}
 	clone := new(s.Clone())
@@ -96,18 +93,17 @@ func (c *CONNECTRequestCache) GetDeduplicatedCopy(
 	return clone
 }
 
-// equalRequestSnapshots reports whether two saved copies of a request have
-// equal headers and filter state. It returns false if either has dynamic
-// metadata. CONNECT requests rarely have any, so comparing it is not
-// worthwhile.
-func equalRequestSnapshots(a, b requestSnapshot) bool {
+// equalSnapshots reports whether two saved copies of a request have equal
+// headers and filter state. It returns false if either has dynamic metadata.
+// CONNECT requests rarely have any, so comparing it is not worthwhile.
+func equalSnapshots(a, b snapshot) bool {
 	return equalRequestHeaders(a.head, b.head) && a.filterState.Equal(&b.filterState) && a.dynamicMetadata.IsEmpty() &&
 		b.dynamicMetadata.IsEmpty()
 }
 
 // IsUpgrade reports whether the client requested a protocol switch, as a
 // WebSocket client does. There must be at least one snapshot.
-func (s *SavedRequestAttributes) IsUpgrade() bool { return s.snapshots[0].head.Upgrade != "" }
+func (s *Snapshots) IsUpgrade() bool { return s.snapshots[0].head.Upgrade != "" }
 
 func sameRequestTarget(a, b *message.Head) bool {
 	return a.Method == b.Method && a.Scheme == b.Scheme && a.Authority == b.Authority && a.Path == b.Path
@@ -117,9 +113,8 @@ func equalRequestHeaders(a, b *message.Head) bool {
 	return sameRequestTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
-// ImmutableRequestAttributes holds the attributes of a request that no filter
-// changes.
-type ImmutableRequestAttributes struct {
+// FixedAttributes holds the attributes of a request that no filter changes.
+type FixedAttributes struct {
 	DownstreamConn *filter.Conn
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
@@ -135,23 +130,20 @@ type ImmutableRequestAttributes struct {
 // passed, and current lists those of the new configuration. s holds the copies
 // of the request that were saved as it passed the old filters. fixed holds the
 // attributes that no filter can change, such as the connection.
-func CheckRequest(
-	old, current *AccessControlFilterList, s *SavedRequestAttributes, fixed ImmutableRequestAttributes,
-) Decision {
-	return recheckAgainstNewFilters(old, current,
-		func(p filter.StatelessAuthzFilter, stages int, stale bool) (*filter.Denial, bool) {
-			if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
-				// An old filter rewrote the target, and the new filters might
-				// do so too.
-				return nil, false
-			}
-			at := &s.snapshots[stages]
-			return p.Reevaluate(&filter.Exchange{
-				Conn: fixed.DownstreamConn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
-				UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
-				Record: &telemetry.Record{
-					Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
-				},
-			}, stale)
-		})
+func CheckRequest(old, current *Plan, s *Snapshots, fixed FixedAttributes) Decision {
+	return compare(old, current, func(p filter.Reevaluator, stages int, stale bool) (*filter.Denial, bool) {
+		if stale && !sameRequestTarget(s.snapshots[0].head, s.snapshots[len(s.snapshots)-1].head) {
+			// An old filter rewrote the target, and the new filters might
+			// do so too.
+			return nil, false
+		}
+		at := &s.snapshots[stages]
+		return p.Reevaluate(&filter.Exchange{
+			Conn: fixed.DownstreamConn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
+			UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
+			Record: &telemetry.Record{
+				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+			},
+		}, stale)
+	})
 }

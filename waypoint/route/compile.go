@@ -49,22 +49,22 @@ func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, erro
 	c.config = rc
 	cfg, err := c.compile(rc)
 	if err != nil {
-		return nil, c.ignoredFieldWarnings, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
+		return nil, c.warnings, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
 	}
-	return cfg, c.ignoredFieldWarnings, nil
+	return cfg, c.warnings, nil
 }
 
 // compiler holds the state of one [Compile] call.
 type compiler struct {
-	modifiesResponseHeaders bool // some level modifies response headers
-	opt                     Options
-	config                  *routev3.RouteConfiguration
-	ignoredFieldWarnings    []string
-	seenWarnings            map[string]bool
-	// currentRouteConfigErr is the reason why the current route fails closed.
-	// It accumulates the errors found so far in the route, its virtual host and
-	// the route configuration.
-	currentRouteConfigErr error
+	editsResponse bool // some level modifies response headers
+	opt           Options
+	config        *routev3.RouteConfiguration
+	warnings      []string
+	seenWarnings  map[string]bool
+	// routeErr is the reason why the current route fails closed. It accumulates
+	// the errors found so far in the route, its virtual host and the route
+	// configuration.
+	routeErr error
 }
 
 func newCompiler(o Options) *compiler {
@@ -77,7 +77,7 @@ func newCompiler(o Options) *compiler {
 // If a virtual host or route configuration is being compiled, all its routes
 // fail closed. Compilation then continues.
 func (c *compiler) failRouteClosed(err error) {
-	c.currentRouteConfigErr = errors.Join(c.currentRouteConfigErr, err)
+	c.routeErr = errors.Join(c.routeErr, err)
 }
 
 // warnIgnoredField records a warning that the given field is ignored, unless
@@ -85,7 +85,7 @@ func (c *compiler) failRouteClosed(err error) {
 func (c *compiler) warnIgnoredField(field, reason string) {
 	if n := field + ": " + reason; !c.seenWarnings[n] {
 		c.seenWarnings[n] = true
-		c.ignoredFieldWarnings = append(c.ignoredFieldWarnings, n)
+		c.warnings = append(c.warnings, n)
 	}
 }
 
@@ -93,11 +93,11 @@ func (c *compiler) warnIgnoredField(field, reason string) {
 // lacks. Such an error fails a route rather than the whole configuration.
 var errUnsupported = errors.New("is not supported")
 
-// failRouteIfUnsupported keeps an unsupported feature from invalidating the
-// whole route configuration. If err wraps errUnsupported, it makes only the
-// affected routes fail closed, and returns nil. It returns any other error
-// unchanged. path names the xDS field, for messages.
-func (c *compiler) failRouteIfUnsupported(path string, err error) error {
+// failUnsupported keeps an unsupported feature from invalidating the whole
+// route configuration. If err wraps errUnsupported, it makes only the affected
+// routes fail closed, and returns nil. It returns any other error unchanged.
+// path names the xDS field, for messages.
+func (c *compiler) failUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
 	}
@@ -115,9 +115,9 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s: %w", field, err)
 }
 
-// formatFieldNameWithIndex returns the path of element i of a repeated field,
-// such as "routes[2]".
-func formatFieldNameWithIndex(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+// indexedField returns the path of element i of a repeated field, such as
+// "routes[2]".
+func indexedField(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
 // compileEachListElement compiles each element of list, which is the value of
 // the named repeated field. It stops at the first error, and prefixes it with
@@ -127,7 +127,7 @@ func compileEachListElement[M, C any](field string, list []M, compile func(M) (C
 	for i, m := range list {
 		c, err := compile(m)
 		if err != nil {
-			return nil, wrapFieldError(formatFieldNameWithIndex(field, i), err)
+			return nil, wrapFieldError(indexedField(field, i), err)
 		}
 		out = append(out, c)
 	}
@@ -148,31 +148,31 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		MostSpecificHeaderMutationsWins: rc.GetMostSpecificHeaderMutationsWins(),
 		AddOriginalHeaders:              !c.opt.SuppressEnvoyHeaders,
 		IgnorePathParameters:            rc.GetIgnorePathParametersInPathMatching(),
-		virtualHostsByDomain:            virtualHostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
+		virtualHosts:                    virtualHostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
 	for _, name := range rc.GetInternalOnlyHeaders() {
 		cfg.InternalOnlyHeaders = append(cfg.InternalOnlyHeaders, strings.ToLower(name))
 	}
-	cfg.virtualHostsByDomain.vhostHeader = strings.ToLower(rc.GetVhostHeader())
-	c.checkUnsupportedFields(rc.ProtoReflect(), "")
-	err := c.compileHeadersAndFilterConfigs(&cfg.Scope, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
+	cfg.virtualHosts.vhostHeader = strings.ToLower(rc.GetVhostHeader())
+	c.checkFields(rc.ProtoReflect(), "")
+	err := c.compileSettings(&cfg.Scope, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
 		rc.GetResponseHeadersToAdd(), rc.GetResponseHeadersToRemove(), rc.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
 	for i, v := range rc.GetVirtualHosts() {
-		host, err := c.compileVirtualHost(v, formatFieldNameWithIndex("virtual_hosts", i), cfg)
+		host, err := c.compileVirtualHost(v, indexedField("virtual_hosts", i), cfg)
 		if err != nil {
 			return nil, fmt.Errorf("virtual host %q: %w", v.GetName(), err)
 		}
 		cfg.VirtualHosts = append(cfg.VirtualHosts, host)
 	}
-	cfg.ChangesResponses = c.modifiesResponseHeaders
+	cfg.ChangesResponses = c.editsResponse
 	return cfg, nil
 }
 
 func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
-	defer func(outer error) { c.currentRouteConfigErr = outer }(c.currentRouteConfigErr)
+	defer func(outer error) { c.routeErr = outer }(c.routeErr)
 	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCountInRequest:  v.GetIncludeRequestAttemptCount(),
 		AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(),
@@ -181,36 +181,36 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 		return nil, errors.New("domains: must not be empty")
 	}
 	for _, d := range v.GetDomains() {
-		if err := cfg.virtualHostsByDomain.add(d, host); err != nil {
+		if err := cfg.virtualHosts.add(d, host); err != nil {
 			return nil, err
 		}
 	}
-	c.checkUnsupportedFields(v.ProtoReflect(), path)
-	err := c.compileHeadersAndFilterConfigs(&host.Scope, path, v.GetRequestHeadersToAdd(),
+	c.checkFields(v.ProtoReflect(), path)
+	err := c.compileSettings(&host.Scope, path, v.GetRequestHeadersToAdd(),
 		v.GetRequestHeadersToRemove(),
 		v.GetResponseHeadersToAdd(), v.GetResponseHeadersToRemove(), v.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
 	host.RateLimits, err = c.compileRateLimits(path, v.GetRateLimits())
-	if err = c.failRouteIfUnsupported(path, err); err != nil {
+	if err = c.failUnsupported(path, err); err != nil {
 		return nil, err
 	}
 	if v.GetMatcher() != nil {
 		// Routes defined through a matcher are not supported, so all requests
 		// to the virtual host fail closed.
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.currentRouteConfigErr}}
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeErr}}
 		return host, nil
 	}
 	for i, r := range v.GetRoutes() {
-		compiled, err := c.compileRoute(r, formatFieldNameWithIndex(path+".routes", i), v, host)
+		compiled, err := c.compileRoute(r, indexedField(path+".routes", i), v, host)
 		if err != nil {
 			return nil, fmt.Errorf("route %d %q: %w", i, r.GetName(), err)
 		}
 		host.Routes = append(host.Routes, compiled)
 	}
-	if len(host.Routes) == 0 && c.currentRouteConfigErr != nil {
-		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.currentRouteConfigErr}}
+	if len(host.Routes) == 0 && c.routeErr != nil {
+		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeErr}}
 	}
 	host.routeIndex = newRouteIndex(host.Routes)
 	host.requireTLS(v.GetRequireTls())
@@ -230,7 +230,7 @@ func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 func (c *compiler) compileRoute(
 	r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost,
 ) (*Route, error) {
-	defer func(outer error) { c.currentRouteConfigErr = outer }(c.currentRouteConfigErr)
+	defer func(outer error) { c.routeErr = outer }(c.routeErr)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -239,11 +239,11 @@ func (c *compiler) compileRoute(
 		Operation:          r.GetDecorator().GetOperation(),
 		PropagateOperation: r.GetDecorator() != nil && xdsvalue.ValueOr(r.GetDecorator().GetPropagate(), true),
 	}
-	c.checkUnsupportedFields(r.ProtoReflect(), path)
+	c.checkFields(r.ProtoReflect(), path)
 	if err := c.compileMatch(&out.Match, r.GetMatch(), path+".match"); err != nil {
 		return nil, wrapFieldError("match", err)
 	}
-	err := c.compileHeadersAndFilterConfigs(&out.Scope, path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
+	err := c.compileSettings(&out.Scope, path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
 		r.GetResponseHeadersToAdd(), r.GetResponseHeadersToRemove(), r.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
@@ -258,10 +258,10 @@ func (c *compiler) compileRoute(
 	case *routev3.Route_DirectResponse:
 		out.Direct, err = compileDirectResponse(action.DirectResponse)
 		err = wrapFieldError("direct_response", err)
-	default: // usually already reported by checkUnsupportedFields
-		c.currentRouteConfigErr = cmp.Or(c.currentRouteConfigErr, errors.New(path+": the route has no supported action"))
+	default: // usually already reported by checkFields
+		c.routeErr = cmp.Or(c.routeErr, errors.New(path+": the route has no supported action"))
 	}
-	out.ConfigErr = c.currentRouteConfigErr
+	out.ConfigErr = c.routeErr
 	return out, err
 }
 
@@ -277,12 +277,12 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 	return &Fraction{n, denominator}
 }
 
-// checkUnsupportedFields records a warning for each unsupported field that is
-// set in m or in its nested route API messages. A field that is unsafe to
-// ignore also makes the affected routes fail closed. It does not descend into
-// virtual hosts and routes, which are checked separately.
-func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
-	all, table := m.Descriptor().Fields(), xdsfields.LoadFieldSupportTable()
+// checkFields records a warning for each unsupported field that is set in m or
+// in its nested route API messages. A field that is unsafe to ignore also makes
+// the affected routes fail closed. It does not descend into virtual hosts and
+// routes, which are checked separately.
+func (c *compiler) checkFields(m protoreflect.Message, path string) {
+	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {
 		f := all.Get(i)
 		if !m.Has(f) {
@@ -290,21 +290,21 @@ func (c *compiler) checkUnsupportedFields(m protoreflect.Message, path string) {
 		}
 		fieldPath, rule := joinFieldPath(path, string(f.Name())), table.RuleForField(f)
 		switch {
-		case rule.SupportLevel == xdsfields.FailClosed && rule.IsFailClosedByCompiler:
+		case rule.SupportLevel == xdsfields.FailClosed && rule.CompilerFailsClosed:
 			// Other such fields fail the whole chain.
 			c.warnIgnoredField(fieldPath, "is not supported; matching requests are rejected")
 			c.failRouteClosed(errors.New(fieldPath + " is not supported"))
 		case rule.SupportLevel == xdsfields.IgnoredAndReported:
 			c.warnIgnoredField(fieldPath, "is not supported and is ignored")
-		case rule.SupportLevel != xdsfields.Supported || rule.AppliesToNestedFields, f.Name() == "virtual_hosts",
+		case rule.SupportLevel != xdsfields.Supported || rule.Nested, f.Name() == "virtual_hosts",
 			f.Name() == "routes", f.IsMap(), !isEnvoyRouteProtoType(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {
-				c.checkUnsupportedFields(list.Get(k).Message(), formatFieldNameWithIndex(fieldPath, k))
+				c.checkFields(list.Get(k).Message(), indexedField(fieldPath, k))
 			}
 		default:
-			c.checkUnsupportedFields(m.Get(f).Message(), fieldPath)
+			c.checkFields(m.Get(f).Message(), fieldPath)
 		}
 	}
 }

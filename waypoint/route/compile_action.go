@@ -46,7 +46,7 @@ func (c *compiler) compileRouteAction(
 		if err = c.compileWeightedClusters(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
 			return nil, wrapFieldError("weighted_clusters", err)
 		}
-	default: // checkUnsupportedFields has failed the route
+	default: // checkFields has failed the route
 	}
 	if err = c.compileRewrites(f, a, path); err != nil {
 		return nil, err
@@ -70,13 +70,13 @@ func (c *compiler) compileRouteAction(
 	}
 	f.IncludeHostLimits = a.GetIncludeVhRateLimits().GetValue()
 	f.RateLimits, err = c.compileRateLimits(path, a.GetRateLimits())
-	return f, c.failRouteIfUnsupported(path, err)
+	return f, c.failUnsupported(path, err)
 }
 
 func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluster, path string) error {
 	var sum uint64
 	for i, wc := range w.GetClusters() {
-		fieldPath := formatFieldNameWithIndex("clusters", i)
+		fieldPath := indexedField("clusters", i)
 		if wc.GetWeight() == nil {
 			return fmt.Errorf("%s %q: weight is missing", fieldPath, wc.GetName())
 		}
@@ -87,7 +87,7 @@ func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluste
 			Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral(),
 		}
 		sum += uint64(out.Weight)
-		err := c.compileHeadersAndFilterConfigs(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),
+		err := c.compileSettings(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),
 			wc.GetRequestHeadersToRemove(),
 			wc.GetResponseHeadersToAdd(), wc.GetResponseHeadersToRemove(), wc.GetTypedPerFilterConfig())
 		if err != nil {
@@ -227,7 +227,7 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
 		if _, duplicate := f.Upgrades[token]; duplicate {
-			return fmt.Errorf("%s: duplicate upgrade_type %q", formatFieldNameWithIndex("upgrade_configs", i),
+			return fmt.Errorf("%s: duplicate upgrade_type %q", indexedField("upgrade_configs", i),
 				u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
@@ -238,7 +238,7 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
 				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q",
-					formatFieldNameWithIndex("upgrade_configs", i), u.GetUpgradeType())
+					indexedField("upgrade_configs", i), u.GetUpgradeType())
 			}
 			f.TerminatesConnect = on
 		}

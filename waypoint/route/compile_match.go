@@ -42,7 +42,7 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 			return wrapFieldError("safe_regex", err)
 		}
 		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
-	default: // checkUnsupportedFields has failed the route
+	default: // checkFields has failed the route
 		out.Kind = PathAny
 	}
 	if m.GetRuntimeFraction() != nil {
@@ -68,8 +68,8 @@ func compileMatchConditions[M, C any](
 			out = append(out, one)
 		} else {
 			fatal = errors.Join(fatal,
-				wrapFieldError(formatFieldNameWithIndex(field, i),
-					c.failRouteIfUnsupported(path+"."+formatFieldNameWithIndex(field, i), err)))
+				wrapFieldError(indexedField(field, i),
+					c.failUnsupported(path+"."+indexedField(field, i), err)))
 		}
 	}
 	return out, fatal

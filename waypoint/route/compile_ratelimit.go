@@ -29,7 +29,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, wrapFieldError(formatFieldNameWithIndex("rate_limits", i),
+			return nil, nil, wrapFieldError(indexedField("rate_limits", i),
 				errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
@@ -37,12 +37,12 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 		return nil, nil, err
 	}
 	for i, l := range list {
-		fieldPath := formatFieldNameWithIndex("rate_limits", i)
+		fieldPath := indexedField("rate_limits", i)
 		if limits[i].hitsAddend, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
 			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
 	}
-	return limits, c.ignoredFieldWarnings, nil
+	return limits, c.warnings, nil
 }
 
 // CompileHeaders compiles the list of headers that a filter is configured to
@@ -54,7 +54,7 @@ func CompileHeaders(
 ) (ops HeaderOps, notes []string, err error) {
 	c := newCompiler(o)
 	ops, err = c.compileHeaderOps("", field, add, nil)
-	return ops, c.ignoredFieldWarnings, err
+	return ops, c.warnings, err
 }
 
 // compileRateLimits compiles a list of xDS rate_limits. path is the field path
@@ -64,7 +64,7 @@ func CompileHeaders(
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
-		fieldPath := formatFieldNameWithIndex("rate_limits", i)
+		fieldPath := indexedField("rate_limits", i)
 		if err := l.Validate(); err != nil {
 			return nil, wrapFieldError(fieldPath, err)
 		}
@@ -95,7 +95,7 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 		return r, fmt.Errorf("unknown x_ratelimit_option %d", o)
 	}
 	for i, a := range l.GetActions() {
-		fieldPath := formatFieldNameWithIndex("actions", i)
+		fieldPath := indexedField("actions", i)
 		action, err := c.compileRateLimitAction(joinFieldPath(path, fieldPath), a)
 		if err != nil {
 			return r, wrapFieldError(fieldPath, err)
@@ -103,7 +103,7 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 		r.actions = append(r.actions, action)
 	}
 	var err error
-	r.limitOverrideForRequest, err = compileLimitOverride(l.GetLimit())
+	r.overrideFor, err = compileLimitOverride(l.GetLimit())
 	return r, wrapFieldError("limit", err)
 }
 
@@ -121,14 +121,14 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 			a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
-			return descriptorEntryIfPresent(key, v, ok, skip)
+			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
 		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(),
 			a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
-			return descriptorEntryIfPresent(key, v, ok, skip)
+			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_RemoteAddress_:
 		return remoteAddressAction, nil
@@ -150,14 +150,14 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
 		headers, err := compileEachListElement("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
-		return newRateLimitActionWithMatchers(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
+		return matcherAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
 		query, err := compileEachListElement("query_parameter_value_match.query_parameters", m.GetQueryParameters(),
 			compileQueryMatch)
-		return newRateLimitActionWithMatchers(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
+		return matcherAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(),
 			m.GetExpectMatch(),
 			query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
@@ -172,7 +172,7 @@ func newMetadataAction(
 	find := newMetadataLookup(at, fromRoute)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		v := cmp.Or(find(x).GetStringValue(), defaultValue)
-		return descriptorEntryIfPresent(key, v, v != "", skip)
+		return optionalEntry(key, v, v != "", skip)
 	}
 }
 
@@ -194,11 +194,11 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// newRateLimitActionWithMatchers returns a rate limit action that produces the
-// descriptor entry key=value for requests that match all the given conditions.
-// If expect, the action's expect_match field, is false, the entry is produced
-// for the requests that do not match instead.
-func newRateLimitActionWithMatchers[C any](
+// matcherAction returns a rate limit action that produces the descriptor entry
+// key=value for requests that match all the given conditions. If expect, the
+// action's expect_match field, is false, the entry is produced for the requests
+// that do not match instead.
+func matcherAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) descriptorEntryFunc {
 	e, expected := DescriptorEntry{key, value}, xdsvalue.ValueOr(expect, true)

@@ -48,7 +48,7 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		if h.GetTypedConfig().MessageIs(&previoushostsv3.PreviousHostsPredicate{}) {
 			r.SkipPreviousHosts = true
 		} else {
-			c.warnIgnoredField(formatFieldNameWithIndex(path+".retry_host_predicate", i),
+			c.warnIgnoredField(indexedField(path+".retry_host_predicate", i),
 				fmt.Sprintf("%q is not supported", h.GetName()))
 		}
 	}
@@ -77,9 +77,9 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.warnIgnoredField(formatFieldNameWithIndex(path+".retriable_headers", i), err.Error())
+			c.warnIgnoredField(indexedField(path+".retriable_headers", i), err.Error())
 		case err != nil:
-			return nil, wrapFieldError(formatFieldNameWithIndex("retriable_headers", i), err)
+			return nil, wrapFieldError(indexedField("retriable_headers", i), err)
 		default:
 			r.RetriableHeaders = append(r.RetriableHeaders, h)
 		}
@@ -98,7 +98,7 @@ func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev
 	}
 	var out []Mirror
 	for i, p := range list {
-		fieldPath := formatFieldNameWithIndex("request_mirror_policies", i)
+		fieldPath := indexedField("request_mirror_policies", i)
 		if (p.GetCluster() == "") == (p.GetClusterHeader() == "") {
 			return nil, errors.New(fieldPath + ": exactly one of cluster and cluster_header must be set")
 		}
@@ -126,10 +126,10 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.compileRegexRewrite(formatFieldNameWithIndex(path+".hash_policy", i)+
+			if h.HeaderRewrite, err = c.compileRegexRewrite(indexedField(path+".hash_policy", i)+
 				".header.regex_rewrite",
 				s.Header.GetRegexRewrite()); err != nil {
-				return nil, wrapFieldError(formatFieldNameWithIndex("hash_policy", i)+".header.regex_rewrite", err)
+				return nil, wrapFieldError(indexedField("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:
 			h.Cookie, h.CookiePath = s.Cookie.GetName(), s.Cookie.GetPath()
@@ -148,7 +148,7 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 			}
 		case *routev3.RouteAction_HashPolicy_QueryParameter_:
 			h.Query = s.QueryParameter.GetName()
-		default: // filter_state; reported by checkUnsupportedFields
+		default: // filter_state; reported by checkFields
 			continue
 		}
 		out = append(out, h)

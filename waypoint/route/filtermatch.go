@@ -62,7 +62,7 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 	}
 	out, c := &Match{}, newCompiler(Options{})
 	err = c.compileMatch(out, only, "")
-	return out, notes, errors.Join(c.currentRouteConfigErr, err)
+	return out, notes, errors.Join(c.routeErr, err)
 }
 
 // Matches reports whether a request with the headers h satisfies m. Use it for

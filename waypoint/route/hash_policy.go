@@ -48,7 +48,7 @@ func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*Ha
 	case p.Header != "":
 		return p.hashHeader(h)
 	case p.Query != "":
-		v, _, ok := h.QueryParam(p.Query, message.LeaveQueryValueEncoded)
+		v, _, ok := h.QueryParam(p.Query, message.KeepEncoded)
 		return xxhash.Sum64String(v), ok
 	case p.SourceIP:
 		if !source.IsValid() {

@@ -84,7 +84,7 @@ func (m *Match) matches(r *Request, path string) bool {
 		}
 	}
 	for i := range m.Query {
-		if !m.Query[i].match(h, message.LeaveQueryValueEncoded) {
+		if !m.Query[i].match(h, message.KeepEncoded) {
 			return false
 		}
 	}
@@ -190,7 +190,7 @@ type Request struct {
 // authority. It returns nil if there is none, which results in a 404. It
 // allocates only to join header values and to strip path parameters.
 func (c *Config) Match(r *Request) *Route {
-	v := c.virtualHostsByDomain.find(r.Head)
+	v := c.virtualHosts.find(r.Head)
 	if v == nil {
 		return nil
 	}
@@ -252,7 +252,7 @@ func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 
 // FindVirtualHost returns the virtual host that [Config.Match] searches for the
 // request h, or nil if no domain matches.
-func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.virtualHostsByDomain.find(h) }
+func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.virtualHosts.find(h) }
 
 // FindRouteByPath returns the first route of v that matches the path of the
 // request h, or nil if there is none. It ignores the routes' other match

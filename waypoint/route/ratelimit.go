@@ -25,9 +25,9 @@ type RateLimit struct {
 	// limit.
 	HeaderMode LimitHeaderMode
 
-	actions                 []descriptorEntryFunc
-	limitOverrideForRequest func(x *filter.Exchange) *LimitOverride // may be nil
-	hitsAddend              *rateLimitRequestCost                   // nil means one hit
+	actions     []descriptorEntryFunc
+	overrideFor func(x *filter.Exchange) *LimitOverride // may be nil
+	hitsAddend  *rateLimitRequestCost                   // nil means one hit
 }
 
 // LimitHeaderMode is x_ratelimit_option, which controls the x-ratelimit
@@ -106,8 +106,8 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 			d.Entries = append(d.Entries, e)
 		}
 	}
-	if l.limitOverrideForRequest != nil {
-		d.Limit = l.limitOverrideForRequest(x)
+	if l.overrideFor != nil {
+		d.Limit = l.overrideFor(x)
 	}
 	if l.hitsAddend != nil {
 		n, ok := l.hitsAddend.evaluate(x)
@@ -180,14 +180,14 @@ func newMaskedAddressAction(v4, v6 int) descriptorEntryFunc {
 	}
 }
 
-// descriptorEntryIfPresent returns the rate limit descriptor entry for a
-// request attribute that may be missing, such as a header. If present is true,
-// it returns the entry {key, value} and true.
+// optionalEntry returns the rate limit descriptor entry for a request attribute
+// that may be missing, such as a header. If present is true, it returns the
+// entry {key, value} and true.
 //
 // Otherwise it returns an empty entry and the value of skip. True then means
 // that only this entry is omitted. False means that the whole descriptor is
 // dropped.
-func descriptorEntryIfPresent(key, value string, present, skip bool) (DescriptorEntry, bool) {
+func optionalEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip
 	}

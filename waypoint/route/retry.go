@@ -65,9 +65,9 @@ func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, p
 		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.warnIgnoredField(formatFieldNameWithIndex(path+".retriable_request_headers", i), err.Error())
+			c.warnIgnoredField(indexedField(path+".retriable_request_headers", i), err.Error())
 		case err != nil:
-			return wrapFieldError(formatFieldNameWithIndex("retriable_request_headers", i), err)
+			return wrapFieldError(indexedField("retriable_request_headers", i), err)
 		default:
 			r.RequestHeaders = append(r.RequestHeaders, h)
 		}

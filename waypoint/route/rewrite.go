@@ -60,7 +60,7 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 // virtual host and its route configuration, in the order in which they are
 // applied. The last one takes precedence.
 func (r *Route) headerSettingsInApplyOrder() [3]*Scope {
-	l := r.settingsFromRouteToGlobal()
+	l := r.settingsBySpecificity()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
 		l[0], l[2] = l[2], l[0]
 	}

@@ -25,8 +25,8 @@ type Scope struct {
 // A Config is a compiled RouteConfiguration. Create one with [Compile].
 type Config struct {
 	Scope
-	Name                 string
-	virtualHostsByDomain virtualHostTable
+	Name         string
+	virtualHosts virtualHostTable
 	// VirtualHosts lists the virtual hosts in configuration order, for
 	// diagnostics. [Config.Match] uses a lookup table instead.
 	VirtualHosts []*VirtualHost
@@ -109,7 +109,7 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 			return c
 		}
 	}
-	for _, l := range r.settingsFromRouteToGlobal() {
+	for _, l := range r.settingsBySpecificity() {
 		if c, ok := l.FilterConfigs[name]; ok {
 			return c
 		}
@@ -128,7 +128,7 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	}
 	to, _ := x.Route()
 	if r, ok := to.(*Route); ok && r != nil && r.VirtualHost != nil {
-		l := r.settingsFromRouteToGlobal()
+		l := r.settingsBySpecificity()
 		for _, l := range slices.Backward(l[:]) {
 			if c, ok := l.FilterConfigs[name]; ok {
 				all = append(all, c)
@@ -141,9 +141,9 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	return all
 }
 
-// settingsFromRouteToGlobal returns the header and per-filter settings of the
+// settingsBySpecificity returns the header and per-filter settings of the
 // route, its virtual host and its route configuration, in that order.
-func (r *Route) settingsFromRouteToGlobal() [3]*Scope {
+func (r *Route) settingsBySpecificity() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
 }
 

@@ -16,9 +16,9 @@ import (
 // exact value or prefix of the path, a header or a query parameter. If a route
 // has several such strings, the one that the fewest other routes use is chosen.
 type routeLookupIndex struct {
-	routes                   []*Route
-	indexPerRequestAttribute []singleAttributeRouteIndex
-	unindexedRoutes          []int32 // routes that are always tried
+	routes          []*Route
+	indexes         []singleAttributeRouteIndex
+	unindexedRoutes []int32 // routes that are always tried
 }
 
 const (
@@ -43,10 +43,10 @@ const (
 // A literalMatchCondition is a fixed string that a request's path, header or
 // query parameter must equal or start with for a route to match.
 type literalMatchCondition struct {
-	kind              requestAttributeKind
-	headerOrQueryName string // header or query parameter name
-	mustMatchExactly  bool   // false if valueOrPrefix is only a prefix
-	valueOrPrefix     string
+	kind             requestAttributeKind
+	name             string // header or query parameter name
+	mustMatchExactly bool   // false if valueOrPrefix is only a prefix
+	valueOrPrefix    string
 }
 
 // A singleAttributeRouteIndex indexes routes by a fixed string that they
@@ -54,9 +54,9 @@ type literalMatchCondition struct {
 // The key is a case-insensitive hash of the string. A hash collision only
 // causes an extra route to be tried.
 type singleAttributeRouteIndex struct {
-	attributeKind           requestAttributeKind
-	matcherForReadingHeader HeaderMatch // reads the header's values
-	headerOrQueryParamName  string
+	attributeKind requestAttributeKind
+	headerMatcher HeaderMatch // reads the header's values
+	name          string
 
 	routesByExactValue, routesByPrefix routesByMatchString
 }
@@ -66,8 +66,8 @@ type singleAttributeRouteIndex struct {
 // map is keyed by the string's hash. The lengths of all the strings are stored
 // too, so that a lookup needs to try only those lengths.
 type routesByMatchString struct {
-	sortedKeyLengths           []int // ascending
-	routePositionsByStringHash map[uint64][]int32
+	sortedKeyLengths []int // ascending
+	positions        map[uint64][]int32
 }
 
 func newRouteIndex(routes []*Route) *routeLookupIndex {
@@ -102,21 +102,19 @@ func newRouteIndex(routes []*Route) *routeLookupIndex {
 }
 
 func (x *routeLookupIndex) ensureIndexForAttribute(k literalMatchCondition) *singleAttributeRouteIndex {
-	for i := range x.indexPerRequestAttribute {
-		if p := &x.indexPerRequestAttribute[i]; p.attributeKind == k.kind &&
-			p.headerOrQueryParamName == k.headerOrQueryName {
+	for i := range x.indexes {
+		if p := &x.indexes[i]; p.attributeKind == k.kind && p.name == k.name {
 			return p
 		}
 	}
-	if len(x.indexPerRequestAttribute) == maxIndexedAttributes {
+	if len(x.indexes) == maxIndexedAttributes {
 		return nil
 	}
-	x.indexPerRequestAttribute = append(x.indexPerRequestAttribute,
-		singleAttributeRouteIndex{
-			attributeKind: k.kind, headerOrQueryParamName: k.headerOrQueryName,
-			matcherForReadingHeader: newHeaderMatch(k.headerOrQueryName),
-		})
-	return &x.indexPerRequestAttribute[len(x.indexPerRequestAttribute)-1]
+	x.indexes = append(x.indexes, singleAttributeRouteIndex{
+		attributeKind: k.kind, name: k.name,
+		headerMatcher: newHeaderMatch(k.name),
+	})
+	return &x.indexes[len(x.indexes)-1]
 }
 
 // indexKeys returns the literal strings under which a route with the match
@@ -160,14 +158,14 @@ func (t *routesByMatchString) add(text string, route int32) {
 	if i, found := slices.BinarySearch(t.sortedKeyLengths, len(text)); !found {
 		t.sortedKeyLengths = slices.Insert(t.sortedKeyLengths, i, len(text))
 	}
-	if t.routePositionsByStringHash == nil {
-		t.routePositionsByStringHash = map[uint64][]int32{}
+	if t.positions == nil {
+		t.positions = map[uint64][]int32{}
 	}
 	hash := uint64(fnvOffset)
 	for i := range len(text) {
 		hash = hashByte(hash, text[i])
 	}
-	t.routePositionsByStringHash[hash] = append(t.routePositionsByStringHash[hash], route)
+	t.positions[hash] = append(t.positions[hash], route)
 }
 
 // find returns the first route that matches r, or nil if there is none. path is
@@ -175,8 +173,8 @@ func (t *routesByMatchString) add(text string, route int32) {
 func (x *routeLookupIndex) find(r *Request, path string) *Route {
 	var memory [16][]int32
 	lists := append(memory[:0], x.unindexedRoutes)
-	for i := range x.indexPerRequestAttribute {
-		lists = x.indexPerRequestAttribute[i].appendRoutesThatMayMatch(r.Head, path, lists)
+	for i := range x.indexes {
+		lists = x.indexes[i].appendRoutesThatMayMatch(r.Head, path, lists)
 	}
 	for {
 		next := -1
@@ -203,33 +201,33 @@ func (x *routeLookupIndex) find(r *Request, path string) *Route {
 func (p *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.attributeKind {
 	case attrPath:
-		return p.appendCandidateRoutes(path, lists)
+		return p.appendCandidates(path, lists)
 	case attrQuery:
-		v, _, _ := h.QueryParam(p.headerOrQueryParamName, message.LeaveQueryValueEncoded)
-		return p.appendCandidateRoutes(v, lists)
+		v, _, _ := h.QueryParam(p.name, message.KeepEncoded)
+		return p.appendCandidates(v, lists)
 	}
-	v, ok := p.matcherForReadingHeader.nthValue(h, 0)
+	v, ok := p.headerMatcher.nthValue(h, 0)
 	if !ok {
 		return lists
 	}
-	next, more := p.matcherForReadingHeader.nthValue(h, 1)
-	if more && p.matcherForReadingHeader.joinValuesBeforeMatching {
-		return p.appendCandidateRoutes(p.matcherForReadingHeader.joinedValues(h), lists)
+	next, more := p.headerMatcher.nthValue(h, 1)
+	if more && p.headerMatcher.joinValuesBeforeMatching {
+		return p.appendCandidates(p.headerMatcher.joinedValues(h), lists)
 	}
-	lists = p.appendCandidateRoutes(v, lists)
+	lists = p.appendCandidates(v, lists)
 	for i := 2; more; i++ {
-		lists = p.appendCandidateRoutes(next, lists)
-		next, more = p.matcherForReadingHeader.nthValue(h, i)
+		lists = p.appendCandidates(next, lists)
+		next, more = p.headerMatcher.nthValue(h, i)
 	}
 	return lists
 }
 
-// appendCandidateRoutes finds the routes whose indexed condition accepts v,
-// which is a request's path, header value or query parameter value. The
-// condition either equals v or is a prefix of v. The method appends slices of
-// route indexes to lists and returns the result. Its cost is bounded by the
-// longest indexed string, however long v is.
-func (p *singleAttributeRouteIndex) appendCandidateRoutes(v string, lists [][]int32) [][]int32 {
+// appendCandidates finds the routes whose indexed condition accepts v, which is
+// a request's path, header value or query parameter value. The condition either
+// equals v or is a prefix of v. The method appends slices of route indexes to
+// lists and returns the result. Its cost is bounded by the longest indexed
+// string, however long v is.
+func (p *singleAttributeRouteIndex) appendCandidates(v string, lists [][]int32) [][]int32 {
 	_, known := slices.BinarySearch(p.routesByExactValue.sortedKeyLengths, len(v))
 	lengths := p.routesByPrefix.sortedKeyLengths
 	if !known && len(lengths) == 0 {
@@ -240,7 +238,7 @@ func (p *singleAttributeRouteIndex) appendCandidateRoutes(v string, lists [][]in
 		hash = hashByte(hash, v[i])
 		if len(lengths) > 0 && lengths[0] == i+1 {
 			lengths = lengths[1:]
-			if l := p.routesByPrefix.routePositionsByStringHash[hash]; l != nil {
+			if l := p.routesByPrefix.positions[hash]; l != nil {
 				lists = append(lists, l)
 			}
 			if len(lengths) == 0 && !known {
@@ -248,7 +246,7 @@ func (p *singleAttributeRouteIndex) appendCandidateRoutes(v string, lists [][]in
 			}
 		}
 	}
-	if l := p.routesByExactValue.routePositionsByStringHash[hash]; known && l != nil {
+	if l := p.routesByExactValue.positions[hash]; known && l != nil {
 		lists = append(lists, l)
 	}
 	return lists

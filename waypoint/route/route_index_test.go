@@ -86,10 +86,10 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := cfg.VirtualHosts[0].routeIndex
-		if f == nil || len(f.unindexedRoutes) > 0 || len(f.indexPerRequestAttribute) != 1 {
+		if f == nil || len(f.unindexedRoutes) > 0 || len(f.indexes) != 1 {
 			t.Fatalf("%s: index = %+v, want every route indexed by one attribute", match, f)
 		}
-		if got := fmt.Sprint(f.indexPerRequestAttribute[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
+		if got := fmt.Sprint(f.indexes[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
 			t.Errorf("%s: candidate routes = %s, want [[12]]", match, got)
 		}
 	}
@@ -107,7 +107,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexPerRequestAttribute) != maxIndexedAttributes ||
+	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexes) != maxIndexedAttributes ||
 		len(f.unindexedRoutes) != maxIndexedAttributes {
 		t.Fatalf("index = %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
 	}
@@ -175,7 +175,7 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			routes = append(routes, &Route{Name: fmt.Sprint(i), Match: m})
 		}
 		host := &VirtualHost{Routes: routes}
-		cfg := &Config{virtualHostsByDomain: virtualHostTable{catchAll: host}}
+		cfg := &Config{virtualHosts: virtualHostTable{catchAll: host}}
 		for range 100 {
 			h := newRequest(pick(texts...), "/"+pick(texts...)+pick("", "", "?p=a", "?q=ab&p=b", "#a"))
 			h.Method = pick("GET", "a", "ab")

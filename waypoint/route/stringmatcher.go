@@ -15,10 +15,10 @@ type stringMatcher struct {
 	authz.Pattern
 	requiredPrefix string // common to all matches, ignoring case
 	isExactMatch   bool   // requiredPrefix is the entire value
-	// substringRequiredByRegexp is a substring of every value that matches a
-	// regular expression. Hundreds of routes may test the same long header, and
-	// a substring search is about 100 times faster than a regular expression.
-	substringRequiredByRegexp string
+	// requiredSubstring is a substring of every value that matches a regular
+	// expression. Hundreds of routes may test the same long header, and a
+	// substring search is about 100 times faster than a regular expression.
+	requiredSubstring string
 }
 
 func exactMatcher(v string) stringMatcher {
@@ -56,15 +56,15 @@ func compileRegexMatcher(expr string) (stringMatcher, error) {
 		if i == 0 {
 			t.requiredPrefix = literal
 		}
-		if len(literal) > len(t.substringRequiredByRegexp) {
-			t.substringRequiredByRegexp = literal
+		if len(literal) > len(t.requiredSubstring) {
+			t.requiredSubstring = literal
 		}
 	}
 	return t, nil
 }
 
 func (t *stringMatcher) match(v string) bool {
-	return strings.Contains(v, t.substringRequiredByRegexp) && t.Match(v)
+	return strings.Contains(v, t.requiredSubstring) && t.Match(v)
 }
 
 // equalFold reports whether a and b, which must have the same length, are equal

@@ -54,9 +54,9 @@ func TestRegexLiteralExtraction(t *testing.T) {
 		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
 	} {
 		if e, err := compileRegexMatcher(expr); err != nil ||
-			[2]string{e.requiredPrefix, e.substringRequiredByRegexp} != want {
+			[2]string{e.requiredPrefix, e.requiredSubstring} != want {
 			t.Errorf("compileRegexMatcher(%q): prefix = %q, substring = %q, error = %v, want %q",
-				expr, e.requiredPrefix, e.substringRequiredByRegexp, err, want)
+				expr, e.requiredPrefix, e.requiredSubstring, err, want)
 		}
 	}
 }

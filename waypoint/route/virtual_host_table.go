@@ -13,10 +13,10 @@ import (
 // domain, then the longest suffix wildcard ("*.a"), then the longest prefix
 // wildcard ("a.*"), and finally "*". A wildcard matches at least one character.
 type virtualHostTable struct {
-	byExactDomain         map[string]*VirtualHost
-	suffixWildcards       []wildcardDomainGroup // by length, longest first
-	prefixWildcardDomains []wildcardDomainGroup
-	catchAll              *VirtualHost
+	byExactDomain   map[string]*VirtualHost
+	suffixWildcards []wildcardDomainGroup // by length, longest first
+	prefixWildcards []wildcardDomainGroup
+	catchAll        *VirtualHost
 	// ignorePort is ignore_port_in_host_matching. If it is false, "a:80" and
 	// "a" are different hosts.
 	ignorePort bool
@@ -29,8 +29,8 @@ type virtualHostTable struct {
 // same length, not counting the "*". The map key is the domain without the "*",
 // such as ".example.com" for "*.example.com".
 type wildcardDomainGroup struct {
-	literalPartLength            int
-	hostsByDomainWithoutWildcard map[string]*VirtualHost
+	literalPartLength int
+	hosts             map[string]*VirtualHost
 }
 
 // add maps domain to the virtual host v. It returns an error if the domain is
@@ -47,7 +47,7 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 	case strings.HasPrefix(d, "*"):
 		t.suffixWildcards, ok = addWildcardDomain(t.suffixWildcards, d[1:], v)
 	case strings.HasSuffix(d, "*"):
-		t.prefixWildcardDomains, ok = addWildcardDomain(t.prefixWildcardDomains, d[:len(d)-1], v)
+		t.prefixWildcards, ok = addWildcardDomain(t.prefixWildcards, d[:len(d)-1], v)
 	default:
 		if t.byExactDomain == nil {
 			t.byExactDomain = map[string]*VirtualHost{}
@@ -70,16 +70,16 @@ func addWildcardDomain(list []wildcardDomainGroup, fixed string, v *VirtualHost)
 	if !ok {
 		list = slices.Insert(list, i, wildcardDomainGroup{len(fixed), map[string]*VirtualHost{}})
 	}
-	if list[i].hostsByDomainWithoutWildcard[fixed] != nil {
+	if list[i].hosts[fixed] != nil {
 		return list, false
 	}
-	list[i].hostsByDomainWithoutWildcard[fixed] = v
+	list[i].hosts[fixed] = v
 	return list, true
 }
 
 // find returns the virtual host for the request h, or nil if no domain matches.
 func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
-	if len(t.byExactDomain) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcardDomains) == 0 {
+	if len(t.byExactDomain) == 0 && len(t.suffixWildcards) == 0 && len(t.prefixWildcards) == 0 {
 		return t.catchAll // always the case for istiod's waypoint routes
 	}
 	name := h.Authority
@@ -104,14 +104,14 @@ func (t *virtualHostTable) find(h *message.Head) *VirtualHost {
 	}
 	for _, w := range t.suffixWildcards {
 		if w.literalPartLength < len(host) {
-			if v := w.hostsByDomainWithoutWildcard[string(host[len(host)-w.literalPartLength:])]; v != nil {
+			if v := w.hosts[string(host[len(host)-w.literalPartLength:])]; v != nil {
 				return v
 			}
 		}
 	}
-	for _, w := range t.prefixWildcardDomains {
+	for _, w := range t.prefixWildcards {
 		if w.literalPartLength < len(host) {
-			if v := w.hostsByDomainWithoutWildcard[string(host[:w.literalPartLength])]; v != nil {
+			if v := w.hosts[string(host[:w.literalPartLength])]; v != nil {
 				return v
 			}
 		}

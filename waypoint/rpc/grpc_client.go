@@ -41,9 +41,9 @@ type GRPCService struct {
 	// DirectTarget is set if the service is configured by address
 	// (google_grpc).
 	DirectTarget *cluster.GoogleGRPCTarget
-	// InitialMetadataPairs holds the headers that are sent with each call, as
+	// InitialMetadata holds the headers that are sent with each call, as
 	// alternating names and values.
-	InitialMetadataPairs []string
+	InitialMetadata []string
 }
 
 // NewService compiles g. It ignores the timeout, which the caller must apply.
@@ -65,7 +65,7 @@ func NewService(g *corev3.GrpcService) (*GRPCService, error) {
 		if h.GetKey() == "" || h.GetKey()[0] == ':' || strings.ContainsAny(h.GetValue(), "\r\n\x00") {
 			return nil, fmt.Errorf("initial_metadata %q: invalid header name or value", h.GetKey())
 		}
-		s.InitialMetadataPairs = append(s.InitialMetadataPairs, strings.ToLower(h.GetKey()), h.GetValue())
+		s.InitialMetadata = append(s.InitialMetadata, strings.ToLower(h.GetKey()), h.GetValue())
 	}
 	return s, nil
 }
@@ -75,17 +75,16 @@ func NewService(g *corev3.GrpcService) (*GRPCService, error) {
 // same name.
 func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
 	out := &GRPCService{Cluster: s.Cluster, Authority: s.Authority, DirectTarget: s.DirectTarget}
-	for i := 0; i+1 < len(s.InitialMetadataPairs); i += 2 {
+	for i := 0; i+1 < len(s.InitialMetadata); i += 2 {
 		replaced := false
 		for k := 0; k < len(metadata); k += 2 {
-			replaced = replaced || metadata[k] == s.InitialMetadataPairs[i]
+			replaced = replaced || metadata[k] == s.InitialMetadata[i]
 		}
 		if !replaced {
-			out.InitialMetadataPairs = append(out.InitialMetadataPairs, s.InitialMetadataPairs[i],
-				s.InitialMetadataPairs[i+1])
+			out.InitialMetadata = append(out.InitialMetadata, s.InitialMetadata[i], s.InitialMetadata[i+1])
 		}
 	}
-	out.InitialMetadataPairs = append(out.InitialMetadataPairs, metadata...)
+	out.InitialMetadata = append(out.InitialMetadata, metadata...)
 	return out
 }
 
@@ -175,7 +174,7 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 // the stream is returned, the stream is reset.
 type pooledUpstreamStream struct {
 	ctx                     context.Context //nolint:containedctx // the call's context
-	lease                   cluster.ReservedUpstreamStream
+	lease                   cluster.Lease
 	stopCancelOnContextDone func() bool
 
 	mu       sync.Mutex // held while cancel resets the stream
@@ -188,7 +187,7 @@ func acquireStreamFromCluster(
 	ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head,
 ) (*pooledUpstreamStream, error) {
 	lease, err := c.AcquireUpstreamStream(ctx, &cluster.PickContext{DynamicDNSHost: req.Authority}, v,
-		c.ConnPoolKeyForRequest(req, netip.AddrPort{}, netip.AddrPort{}))
+		c.RequestPoolKey(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}
@@ -217,15 +216,15 @@ func (l *pooledUpstreamStream) release(err error) {
 	defer l.lease.Release()
 	switch _, hasStatus := errors.AsType[*StatusError](err); {
 	case err == nil, hasStatus:
-		host.RecordResponseForLivenessCheck()
-		host.ReportToOutlierDetection(cluster.OutcomeSucceeded)
+		host.MarkResponsive()
+		host.ReportOutcome(cluster.OutcomeSucceeded)
 		host.Stats.RequestsSuccess.Add(1)
 	case errors.Is(context.Cause(l.ctx), context.DeadlineExceeded):
-		host.ReportToOutlierDetection(cluster.OutcomeTimedOut)
+		host.ReportOutcome(cluster.OutcomeTimedOut)
 		host.Stats.RequestsTimeout.Add(1)
 	case l.ctx.Err() == nil:
-		host.RecordResponseForLivenessCheck()
-		host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+		host.MarkResponsive()
+		host.ReportOutcome(cluster.OutcomeConnectFailed)
 		host.Stats.RequestsError.Add(1)
 	}
 	if err != nil {
@@ -259,8 +258,8 @@ func (s *GRPCService) sendHeadersAndFirstMessage(up message.Stream, h *message.H
 	}
 	h.Fields.AppendByID(header.ContentType, "application/grpc")
 	h.Fields.Append("te", "trailers")
-	for i := 0; i < len(s.InitialMetadataPairs); i += 2 {
-		h.Fields.Append(s.InitialMetadataPairs[i], s.InitialMetadataPairs[i+1])
+	for i := 0; i < len(s.InitialMetadata); i += 2 {
+		h.Fields.Append(s.InitialMetadata[i], s.InitialMetadata[i+1])
 	}
 	if err := up.WriteHead(h, false); err != nil {
 		return err

@@ -158,7 +158,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 				_, _ = callService(ctx, m)
 				// A stall of this machine can make the healthy endpoint look
 				// unresponsive too, until a probe has reached it.
-				return c.Hosts()[0].IsExcludedFromLoadBalancing() && !c.Hosts()[1].IsExcludedFromLoadBalancing()
+				return c.Hosts()[0].IsExcluded() && !c.Hosts()[1].IsExcluded()
 			})
 			for range 100 {
 				if h, err := c.PickHost(&cluster.PickContext{}); err != nil || h != c.Hosts()[1] {
@@ -248,8 +248,8 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 // values alternate in one slice, so a new value that happens to equal an
 // existing key must not be mistaken for that key.
 func TestWithMetadataReplacesByName(t *testing.T) {
-	s := &GRPCService{InitialMetadataPairs: []string{"tenant", "a", "token", "b"}}
-	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadataPairs; !slices.Equal(got,
+	s := &GRPCService{InitialMetadata: []string{"tenant", "a", "token", "b"}}
+	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadata; !slices.Equal(got,
 		[]string{"token", "b", "key", "token", "tenant", "c"}) {
 		t.Errorf("metadata = %q, want token=b, key=token and tenant=c", got)
 	}

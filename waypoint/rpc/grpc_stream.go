@@ -19,10 +19,10 @@ import (
 // A Stream is a bidirectional streaming gRPC call. One goroutine may send while
 // another receives. Close ends both directions and must be called last.
 type Stream struct {
-	// ReceivedMessageSizeLimit restricts each received message. It may be set
-	// before the first Receive. If ReceivedMessageSizeLimit.Bytes is 0, gRPC's
-	// usual limit of 4 MiB applies.
-	ReceivedMessageSizeLimit ResponseBodyLimit
+	// MaxReceiveBytes restricts each received message. It may be set before the
+	// first Receive. If MaxReceiveBytes.Bytes is 0, gRPC's usual limit of 4 MiB
+	// applies.
+	MaxReceiveBytes ResponseBodyLimit
 
 	pooledStream     *pooledUpstreamStream
 	cluster          string
@@ -134,13 +134,13 @@ func (s *Stream) receive(m proto.Message) error {
 		return err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	limit := cmp.Or(s.ReceivedMessageSizeLimit.MaxBytes, maxMessageSize)
+	limit := cmp.Or(s.MaxReceiveBytes.MaxBytes, maxMessageSize)
 	switch {
 	case head[0] != 0:
 		return errors.New("received a compressed message although compression was not negotiated")
 	case int64(n) > int64(limit):
 		return fmt.Errorf("%w: the message has %d bytes, but the limit is %d", ErrResponseTooLarge, n, limit)
-	case s.ReceivedMessageSizeLimit.ReserveMemory != nil && !s.ReceivedMessageSizeLimit.ReserveMemory(int(n)):
+	case s.MaxReceiveBytes.ReserveMemory != nil && !s.MaxReceiveBytes.ReserveMemory(int(n)):
 		return ErrNoMemory
 	}
 	if cap(s.recvBuf) < int(n) {

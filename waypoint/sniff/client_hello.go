@@ -55,9 +55,9 @@ func (o *Inspector) ReadClientHello() (Hello, error) {
 // A helloParser reassembles a ClientHello that may be split across any number
 // of reads and TLS records.
 type helloParser struct {
-	offset               int // first byte that has not been parsed
-	recordBytesRemaining int
-	handshakeMessage     []byte // so far, without record headers
+	offset           int // first byte that has not been parsed
+	recordLeft       int
+	handshakeMessage []byte // so far, without record headers
 }
 
 const (
@@ -85,7 +85,7 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 	}
 	bad := Hello{DetectionResult: UnreadableHello}
 	for {
-		if h.recordBytesRemaining == 0 {
+		if h.recordLeft == 0 {
 			if h.offset < len(b) && b[h.offset] != recordTypeHandshake {
 				return bad, true
 			}
@@ -93,22 +93,22 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 				return bad, len(b) >= maxHelloSize
 			}
 			head := b[h.offset:]
-			h.recordBytesRemaining = int(binary.BigEndian.Uint16(head[3:]))
-			if head[1] != 3 || h.recordBytesRemaining > maxRecordSize {
+			h.recordLeft = int(binary.BigEndian.Uint16(head[3:]))
+			if head[1] != 3 || h.recordLeft > maxRecordSize {
 				return bad, true
 			}
 			h.offset += recordHeaderLen
 			continue // an empty record is allowed
 		}
-		n := min(h.recordBytesRemaining, len(b)-h.offset)
+		n := min(h.recordLeft, len(b)-h.offset)
 		h.handshakeMessage = append(h.handshakeMessage, b[h.offset:h.offset+n]...)
 		h.offset += n
-		h.recordBytesRemaining -= n
+		h.recordLeft -= n
 		if len(h.handshakeMessage) >= messageHeaderLen {
 			length := messageHeaderLen + int(binary.BigEndian.Uint32(h.handshakeMessage)&0xffffff)
 			switch {
 			case h.handshakeMessage[0] != typeClientHello, length > maxHelloSize, len(h.handshakeMessage) > length,
-				len(h.handshakeMessage) == length && h.recordBytesRemaining > 0:
+				len(h.handshakeMessage) == length && h.recordLeft > 0:
 				// The ClientHello must end together with its record.
 				return bad, true
 			case len(h.handshakeMessage) == length && h.offset <= maxHelloSize:

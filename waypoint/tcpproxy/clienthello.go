@@ -7,14 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// EnableTLSClientHelloInspection makes the session inspect the client's TLS
-// ClientHello while forwarding it. The timeout starts at the first byte of the
-// ClientHello, and 0 means no limit. A ClientHello that is incomplete when the
-// timeout expires counts as unreadable.
+// InspectTLS makes the session inspect the client's TLS ClientHello while
+// forwarding it. The timeout starts at the first byte of the ClientHello, and 0
+// means no limit. A ClientHello that is incomplete when the timeout expires
+// counts as unreadable.
 //
-// EnableTLSClientHelloInspection must be called before Serve, which then
-// requires a non-nil [sniff.Inspector].
-func (s *Session) EnableTLSClientHelloInspection(timeout time.Duration) {
+// InspectTLS must be called before Serve, which then requires a non-nil
+// [sniff.Inspector].
+func (s *Session) InspectTLS(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = clientHelloTimeoutIfDisabled
 	}
@@ -48,13 +48,13 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	}
 	s.serverName.Store(&h.ServerName)
 	s.recheckMu.Lock()
-	s.connInfo.RequestedServerName, s.connInfo.UnreadableClientHello = h.ServerName,
+	s.connInfo.ServerName, s.connInfo.UnreadableHello = h.ServerName,
 		h.DetectionResult == sniff.UnreadableHello
 	s.recheckMu.Unlock()
-	chain, _ := s.chainResolver.RecheckFilterChain()
+	chain, _ := s.chainResolver.RecheckChain()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {
 		// It still applies while the session drains.
-		chain = s.filterChainAtAdmission
+		chain = s.admittedChain
 	}
 	if !chain.ReadsServerName {
 		return
@@ -62,7 +62,7 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 	if d := s.runFilters(chain); d != nil {
 		ended := *d
 		s.recheckMu.Lock()
-		ended.AuthzDecision = s.connInfo.LastAuthzDecision
+		ended.AuthzDecision = s.connInfo.Authz
 		s.recheckMu.Unlock()
 		s.abort(&ended)
 	}

@@ -67,8 +67,8 @@ var (
 // chain is not a TCP chain.
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.telemetryRecord
-	c := diagnosis.FailedRequestInfo{
-		Cause: d.Cause, TelemetryRecord: r, DetailMessage: d.Reason, Err: s.connectErr, Host: s.failedHost,
+	c := diagnosis.Failure{
+		Cause: d.Cause, Record: r, Detail: d.Reason, Err: s.connectErr, Host: s.failedHost,
 		TunnelDst: s.connInfo.LocalAddr,
 	}
 	if r.UpstreamCluster != "" {

@@ -6,14 +6,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// A FilterChainResolver looks up the filter chain that the current
-// configuration selects for a proxied TCP connection. The connection uses it to
-// check whether it may stay open after a configuration push.
-type FilterChainResolver interface {
-	// RecheckFilterChain returns the session's chain in the active
-	// configuration, or nil if there is none, and the recheck result for the
-	// session's tunnel. It does not block.
-	RecheckFilterChain() (*compiled.Chain, recheck.Decision)
+// A ChainResolver looks up the filter chain that the current configuration
+// selects for a proxied TCP connection. The connection uses it to check whether
+// it may stay open after a configuration push.
+type ChainResolver interface {
+	// RecheckChain returns the session's chain in the active configuration, or
+	// nil if there is none, and the recheck result for the session's tunnel. It
+	// does not block.
+	RecheckChain() (*compiled.Chain, recheck.Decision)
 }
 
 // Recheck applies the active configuration to the session. A session that a
@@ -27,18 +27,18 @@ func (s *Session) Recheck() {
 	over, way := s.closed, s.upstreamConnSettingsVersion
 	s.mu.Unlock()
 	// Serve rechecks the session after admitting it.
-	if over || s.filterChainAtAdmission == nil {
+	if over || s.admittedChain == nil {
 		return
 	}
-	chain, tunnel := s.chainResolver.RecheckFilterChain()
+	chain, tunnel := s.chainResolver.RecheckChain()
 	result, reason := s.recheckAgainstChainLocked(chain)
-	switch result = result.StricterOf(tunnel); {
+	switch result = result.Stricter(tunnel); {
 	case result.Action == recheck.Deny:
 		s.abort(result.PolicyDenial)
-	case !way.SatisfiesCurrentTLSConfig():
+	case !way.HasCurrentTLS():
 		s.abort(&reasonUpstreamTLSChanged)
 	case result.Action == recheck.Drain:
-		s.drainTimer.StartIfNotRunning(s.env.DrainTime, func() { s.abort(reason) })
+		s.drainTimer.Start(s.env.DrainTime, func() { s.abort(reason) })
 	default:
 		s.drainTimer.Stop()
 	}
@@ -53,12 +53,12 @@ func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.De
 	if d := validateTCPChain(chain); d != nil {
 		return recheck.Decision{Action: recheck.Drain}, d
 	}
-	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
+	if chain.ReadsServerName && s.connInfo.UnreadableHello {
 		return recheck.Decision{Action: recheck.Deny, PolicyDenial: &reasonUnreadableHello}, nil
 	}
 	if chain != s.lastCheckedFilterChain {
 		s.lastCheckedFilterChain, s.decisionAfterConfigPush = chain,
-			recheck.CheckConnection(s.filterChainAtAdmission.NetworkPlan, chain.NetworkPlan, s.connInfo)
+			recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.decisionAfterConfigPush, &reasonDrainTimeExpired
 }

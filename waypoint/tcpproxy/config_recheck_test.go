@@ -13,11 +13,11 @@ import (
 )
 
 // A filterChainResolverFunc adapts a function that returns a filter chain to
-// [FilterChainResolver]. It never reports that the enclosing tunnel must be
-// drained or denied.
+// [ChainResolver]. It never reports that the enclosing tunnel must be drained
+// or denied.
 type filterChainResolverFunc func() *compiled.Chain
 
-func (f filterChainResolverFunc) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+func (f filterChainResolverFunc) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	return f(), recheck.Decision{}
 }
 
@@ -28,7 +28,7 @@ func (p *fixedDecisionPolicy) Name() string                { return p.Policy }
 func (p *fixedDecisionPolicy) WritesRequestMetadata() bool { return false }
 
 func (p *fixedDecisionPolicy) Connect(c *filter.Conn) *filter.Denial {
-	c.LastAuthzDecision = telemetry.Authz{Verdict: &p.Verdict}
+	c.Authz = telemetry.Authz{Verdict: &p.Verdict}
 	denial, _ := p.Reevaluate(nil, false)
 	return denial
 }
@@ -46,14 +46,14 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 // proxy compares before and after a configuration push. Each non-RBAC filter is
 // marked as able to reject connections. A filter's pointer takes the place of
 // its configuration hash, so only the same filter object counts as unchanged.
-func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.AccessControlFilterList {
-	plan := new(recheck.AccessControlFilterList)
+func accessFiltersFor(filters ...filter.NetworkFilter) *recheck.Plan {
+	plan := new(recheck.Plan)
 	for _, f := range filters {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
-		if p, ok := f.(filter.StatelessAuthzFilter); ok {
-			plan.AddRBACFilter(recheck.FilterConfigHash(sum[:]), p)
+		if p, ok := f.(filter.Reevaluator); ok {
+			plan.AddRBAC(recheck.ConfigHash(sum[:]), p)
 		} else {
-			plan.AppendFilterThatCanDeny(recheck.FilterConfigHash(sum[:]))
+			plan.AddGuard(recheck.ConfigHash(sum[:]))
 		}
 	}
 	return plan

@@ -37,7 +37,7 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 			},
 		},
 	}}})
-	env := &SharedSessionState{
+	env := &Proxy{
 		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	c := m.Get("c")
@@ -46,7 +46,7 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, nil)
 		s.telemetryRecord.Start = time.Now()
 		_, _, _, err := s.connect(&compiled.TCPProxy{ConnectAttempts: 2}, c)
-		if err == nil || errors.Is(err, cluster.ErrCircuitBreakerOverflow) {
+		if err == nil || errors.Is(err, cluster.ErrOverflow) {
 			t.Errorf("connect error = %v, want a refused connection", err)
 		}
 		_ = remote.Close()

@@ -51,7 +51,7 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		calls := 0
 		m.tcpProxyConfig.LogDetails = telemetry.WantReasons
 		counter := new(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			if calls++; c.HasPassedAllNetworkFilters || c.LogFieldsToCollect != telemetry.WantReasons {
+			if calls++; c.Admitted || c.LogFieldsToCollect != telemetry.WantReasons {
 				m.t.Errorf("connection in the filter = %+v, want a first check that collects reasons", c)
 			}
 			return nil
@@ -89,7 +89,7 @@ func TestDenialDelaysReset(t *testing.T) {
 func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+			c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 				DeduplicationKey: "service",
 				CallService:      func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
 			})
@@ -147,7 +147,7 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 				m.startSession()
 				m.server.send("first")
 				m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-					if c.RequestedServerName != "good.example" {
+					if c.ServerName != "good.example" {
 						return &filter.Denial{TerminationDetails: "denied"}
 					}
 					return nil
@@ -206,7 +206,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.SessionMemoryLimiter = newOutOfMemoryLimiter(&m.env.Stats.ActiveSessions)
+			m.env.Admission = newOutOfMemoryLimiter(&m.env.Stats.ActiveSessions)
 			m.setFilters(newFixedDecisionPolicy("all", allowed))
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, log)
@@ -224,6 +224,6 @@ func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	first := m.NewAdmissionLimiter(1, &other)
 	// This call triggers the garbage collection, so that the next call does
 	// not.
-	first.AdmitIfMemoryAvailable(other.Add(1), netip.AddrPort{})
+	first.Admit(other.Add(1), netip.AddrPort{})
 	return m.NewAdmissionLimiter(1, inFlight)
 }

@@ -22,10 +22,10 @@ func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c
 // TestChainRemovedBeforeServe verifies that a session is reset if its chain is
 // removed between the dispatch of the tunnel and the start of the session.
 func TestChainRemovedBeforeServe(t *testing.T) {
-	env := &SharedSessionState{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	env := &Proxy{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}
 	env.NewSession(down, &filter.Conn{},
-		filterChainResolverFunc(func() *compiled.Chain { return nil })).ProxyUntilClosed(nil)
+		filterChainResolverFunc(func() *compiled.Chain { return nil })).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d, want one reset, one denial and none active",
 			down.codes, env.Stats.Denied.Load(), env.Stats.ActiveSessions.Load())

@@ -45,17 +45,17 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// SharedSessionState holds the dependencies and state that all sessions share.
-type SharedSessionState struct {
+// Proxy holds the dependencies and state that all sessions share.
+type Proxy struct {
 	Clusters *cluster.Manager
 	// LookupPeer returns the workload of ep, or nil if it is unknown. peerInfo
 	// is the metadata that the endpoint's proxy sent in its CONNECT response,
 	// and may be nil.
 	LookupPeer func(ep *compiled.Endpoint, peerInfo *hbone.PeerInfo) *telemetry.Peer
 	Stats      Stats
-	// SessionMemoryLimiter decides whether there is enough memory for another
-	// session. If it is nil, all sessions are admitted.
-	SessionMemoryLimiter *memory.AdmissionLimiter
+	// Admission decides whether there is enough memory for another session. If
+	// it is nil, all sessions are admitted.
+	Admission *memory.AdmissionLimiter
 	// RouteMetrics counts sessions while the counts are being watched. It may
 	// be nil.
 	RouteMetrics *metrics.Routes
@@ -80,10 +80,10 @@ type Stats struct {
 
 // A Session is one proxied TCP connection.
 type Session struct {
-	env           *SharedSessionState
+	env           *Proxy
 	downstream    message.TransportConn
 	connInfo      *filter.Conn
-	chainResolver FilterChainResolver
+	chainResolver ChainResolver
 
 	telemetryRecord telemetry.Record
 
@@ -94,9 +94,9 @@ type Session struct {
 	// recheckMu guards info and the fields in this group. It is taken before
 	// mu.
 	recheckMu sync.Mutex
-	// filterChainAtAdmission is the chain whose filters allowed the session. It
-	// is nil until they have.
-	filterChainAtAdmission  *compiled.Chain
+	// admittedChain is the chain whose filters allowed the session. It is nil
+	// until they have.
+	admittedChain           *compiled.Chain
 	lastCheckedFilterChain  *compiled.Chain // the chain that decisionAfterConfigPush applies to
 	decisionAfterConfigPush recheck.Decision
 	drainTimer              recheck.DrainTimer
@@ -104,29 +104,27 @@ type Session struct {
 	clientHelloTimeout       time.Duration          // 0 if the ClientHello is not inspected
 	serverName               atomic.Pointer[string] // from the inspected ClientHello
 	bytesReceived, bytesSent atomic.Uint64
-	lastActivityUnixNanos    atomic.Int64
+	lastActiveNanos          atomic.Int64
 
 	mu                          sync.Mutex
 	upstream                    message.TransportConn
-	upstreamConnSettingsVersion cluster.ConnSettingsVersion // at the time upstream was dialed
+	upstreamConnSettingsVersion cluster.SettingsVersion // at the time upstream was dialed
 	// nil unless the proxy ended the session.
 	reasonClosedByProxy *filter.Denial
 	closed              bool
 }
 
 // NewSession returns a session for the given downstream tunnel. Call
-// [Session.ProxyUntilClosed] to run it.
-func (env *SharedSessionState) NewSession(
-	down message.TransportConn, info *filter.Conn, chains FilterChainResolver,
-) *Session {
+// [Session.Serve] to run it.
+func (env *Proxy) NewSession(down message.TransportConn, info *filter.Conn, chains ChainResolver) *Session {
 	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
 }
 
-// ProxyUntilClosed runs the session until it ends. o holds the bytes that have
-// already been read from the client, and is nil if there are none.
-func (s *Session) ProxyUntilClosed(o *sniff.Inspector) {
+// Serve runs the session until it ends. o holds the bytes that have already
+// been read from the client, and is nil if there are none.
+func (s *Session) Serve(o *sniff.Inspector) {
 	defer s.stopDrain()
-	chain, tunnel := s.chainResolver.RecheckFilterChain()
+	chain, tunnel := s.chainResolver.RecheckChain()
 	if chain == nil { // removed since the tunnel was dispatched
 		chain = &compiled.Chain{}
 	}
@@ -136,21 +134,21 @@ func (s *Session) ProxyUntilClosed(o *sniff.Inspector) {
 	defer env.Stats.ActiveSessions.Add(-1)
 	r := &s.telemetryRecord
 	*r = telemetry.Record{Start: time.Now(), FilterChain: chain.Name}
-	s.connInfo.FillTelemetryRecord(r)
+	s.connInfo.FillRecord(r)
 	s.connInfo.RecordTunnelStart(r)
 
 	d := tunnel.PolicyDenial
 	if d == nil {
 		d = s.runFilters(chain)
 	}
-	if d == nil && !env.SessionMemoryLimiter.AdmitIfMemoryAvailable(active, s.connInfo.RemoteAddr) {
+	if d == nil && !env.Admission.Admit(active, s.connInfo.RemoteAddr) {
 		d = &reasonOverloaded
 	}
 	if d == nil {
 		d = s.runExternalAuthzChecks(chain)
 	}
 	s.recheckMu.Lock()
-	r.Authz = s.connInfo.LastAuthzDecision
+	r.Authz = s.connInfo.Authz
 	s.recheckMu.Unlock()
 	if d != nil {
 		env.Stats.Denied.Add(1)
@@ -197,10 +195,10 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	}
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
-	if chain.ReadsServerName && s.connInfo.UnreadableClientHello {
+	if chain.ReadsServerName && s.connInfo.UnreadableHello {
 		return &reasonUnreadableHello
 	}
-	s.connInfo.LastAuthzDecision, s.connInfo.LogFieldsToCollect, s.connInfo.PendingExtAuthzChecks = telemetry.Authz{},
+	s.connInfo.Authz, s.connInfo.LogFieldsToCollect, s.connInfo.PendingChecks = telemetry.Authz{},
 		chain.TCP.LogDetails, nil
 	s.connInfo.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
@@ -209,8 +207,8 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 		}
 	}
 	// A late server name selected a CUSTOM policy.
-	if s.connInfo.HasPassedAllNetworkFilters && len(s.connInfo.PendingExtAuthzChecks) > 0 {
-		s.connInfo.PendingExtAuthzChecks = nil
+	if s.connInfo.Admitted && len(s.connInfo.PendingChecks) > 0 {
+		s.connInfo.PendingChecks = nil
 		return &reasonPolicyChanged
 	}
 	return nil
@@ -221,18 +219,18 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 // denial if a service denies the session. Otherwise it records the given filter
 // chain as the one that allowed the session, and returns nil.
 func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
-	checks := s.connInfo.PendingExtAuthzChecks
+	checks := s.connInfo.PendingChecks
 	if len(checks) > 0 {
-		if d := filter.RunDeferredExtAuthzChecks(s.downstream, checks); d != nil {
+		if d := filter.RunPendingChecks(s.downstream, checks); d != nil {
 			return d
 		}
 	}
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
 	for _, q := range checks {
-		s.connInfo.PassedExtAuthzCheckKeys = append(s.connInfo.PassedExtAuthzCheckKeys, q.DeduplicationKey)
+		s.connInfo.PassedChecks = append(s.connInfo.PassedChecks, q.DeduplicationKey)
 	}
-	s.connInfo.PendingExtAuthzChecks, s.connInfo.HasPassedAllNetworkFilters, s.filterChainAtAdmission = nil, true, chain
+	s.connInfo.PendingChecks, s.connInfo.Admitted, s.admittedChain = nil, true, chain
 	return nil
 }
 
@@ -279,7 +277,7 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 		case named:
 			r.UpstreamTransportFailureReason = name.Error()
 			s.failConnect(&reasonDNSFailure, name)
-		case errors.Is(err, cluster.ErrCircuitBreakerOverflow):
+		case errors.Is(err, cluster.ErrOverflow):
 			s.failConnect(&reasonPoolOverflow, nil)
 		default:
 			r.UpstreamTransportFailureReason = cluster.TransportFailureReason(err)
@@ -295,7 +293,7 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 	s.mu.Unlock()
 	// The session ended, or TLS was tightened, while the connection was being
 	// dialed.
-	if closed || !generation.SatisfiesCurrentTLSConfig() {
+	if closed || !generation.HasCurrentTLS() {
 		up.Reset(message.Cancel)
 		s.abort(&reasonUpstreamTLSChanged) // no effect if it has already ended
 		return
@@ -343,19 +341,19 @@ func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
 // with the error.
 func (s *Session) connect(
 	tcp *compiled.TCPProxy, c *cluster.Cluster,
-) (message.TransportConn, cluster.ConnSettingsVersion, *cluster.Host, error) {
+) (message.TransportConn, cluster.SettingsVersion, *cluster.Host, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	s.downstream.OnReset(func(*message.ResetError) { cancel() })
 	r := &s.telemetryRecord
 	pick := cluster.PickContext{
-		OriginalDst: s.connInfo.LocalAddr, DynamicDNSHost: s.connInfo.RequestedServerName, DynamicDNSPort: tcp.SNIPort,
+		OriginalDst: s.connInfo.LocalAddr, DynamicDNSHost: s.connInfo.ServerName, DynamicDNSPort: tcp.SNIPort,
 	}
 	if tcp.HashSourceIP {
 		pick.Hash, pick.HasHash = route.HashAddress(s.connInfo.RemoteAddr.Addr()), true
 	}
 	var last *cluster.Host
-	var generation cluster.ConnSettingsVersion
+	var generation cluster.SettingsVersion
 	var err error
 	for attempts, moves := max(tcp.ConnectAttempts, 1), 0; attempts > 0; attempts-- {
 		var host *cluster.Host
@@ -372,12 +370,12 @@ func (s *Session) connect(
 		s.accessLogMetadata.endpoint = host.Endpoint().Metadata
 		r.Destination = s.env.LookupPeer(host.Endpoint(), nil)
 		if !host.TryBeginTCPSession() {
-			return nil, generation, nil, cluster.ErrCircuitBreakerOverflow
+			return nil, generation, nil, cluster.ErrOverflow
 		}
 		var up message.TransportConn
 		r.Timing.PoolWait = telemetry.At(time.Since(r.Start))
-		generation = host.CurrentConnSettingsVersion()
-		if binding := c.ConnPoolKeyForTCP(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
+		generation = host.SettingsVersion()
+		if binding := c.TCPPoolKey(s.connInfo.RemoteAddr, s.connInfo.LocalAddr); tcp.Tunnel != nil {
 			up, err = host.OpenForwardProxyTunnel(ctx, binding, tcp.Tunnel)
 		} else {
 			up, err = host.Connect(ctx, binding)
@@ -386,7 +384,7 @@ func (s *Session) connect(
 		if err == nil {
 			r.Timing.ConnectStart, r.Timing.ConnectEnd = r.Timing.PoolWait, r.Timing.PoolReady
 			r.Link = host.NewConnTelemetry(up)
-			host.ReportToOutlierDetection(cluster.OutcomeTCPSessionConnected)
+			host.ReportOutcome(cluster.OutcomeTCPSessionConnected)
 			if peerInfo := hbone.PeerInfoOf(up); peerInfo != nil {
 				r.Destination = s.env.LookupPeer(host.Endpoint(), peerInfo)
 			}
@@ -399,7 +397,7 @@ func (s *Session) connect(
 			continue
 		}
 		if ctx.Err() == nil {
-			host.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+			host.ReportOutcome(cluster.OutcomeConnectFailed)
 		}
 	}
 	return nil, generation, last, err
@@ -430,7 +428,7 @@ func (s *Session) copyBidirectional(
 	}
 	s.downstream.OnReset(func(reason *message.ResetError) { onClientError(reason) })
 	up.OnReset(func(reason *message.ResetError) { onError(reason) })
-	s.lastActivityUnixNanos.Store(time.Now().UnixNano())
+	s.lastActiveNanos.Store(time.Now().UnixNano())
 	stop := s.startTimers(tcp, list)
 	defer stop()
 
@@ -474,7 +472,7 @@ func (s *Session) copyDirection(
 	p, err := message.Chunk{Bytes: prefix}, error(nil)
 	for {
 		if n := len(p.Bytes); n > 0 {
-			s.lastActivityUnixNanos.Store(time.Now().UnixNano())
+			s.lastActiveNanos.Store(time.Now().UnixNano())
 			count.Add(uint64(n))
 		}
 		switch {

@@ -214,9 +214,9 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.enableOutlierDetection(2)
 			m.pushCluster()
 			h := m.env.Clusters.Get("c").Hosts()[0]
-			h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+			h.ReportOutcome(cluster.OutcomeConnectFailed)
 			m.startSession()
-			h.ReportToOutlierDetection(cluster.OutcomeConnectFailed)
+			h.ReportOutcome(cluster.OutcomeConnectFailed)
 			ejected(m, 0)
 		},
 		"a silent endpoint takes no attempt": func(m *testMesh) {
@@ -281,7 +281,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 0s UH, endpoints_ejected")
 		},
 		"the name leads nowhere": func(m *testMesh) {
-			m.cluster.DynamicDNS, m.connInfo.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"},
+			m.cluster.DynamicDNS, m.connInfo.ServerName = &compiled.DynamicDNS{HostWildcard: "*.example"},
 				"other"
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
@@ -343,9 +343,9 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		client, verdict := &telemetry.Peer{Name: "client"},
 			telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
 		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.ClientWorkload, c.LastAuthzDecision = client, verdict
-			c.FilterState.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotSharedWithUpstream)
-			c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotSharedWithUpstream)
+			c.ClientWorkload, c.Authz = client, verdict
+			c.FilterState.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotShared)
+			c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotShared)
 			return nil
 		})
 		often := &recordingReporter{networkFilterFunc: finds, period: 2 * time.Second}
@@ -354,7 +354,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 			&recordingReporter{networkFilterFunc: finds})
 		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short",
 			"db", newTestMetadata("cluster"), newTestMetadata("endpoint")
-		m.tunnelDelays["10.0.0.1:80"], m.connInfo.TunnelStartUnixNanos = time.Second/2,
+		m.tunnelDelays["10.0.0.1:80"], m.connInfo.StartUnixNanos = time.Second/2,
 			time.Now().Add(-time.Second).UnixNano()
 		m.env.RouteMetrics, m.env.LiveTrafficTap = &metrics.Routes{}, &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()

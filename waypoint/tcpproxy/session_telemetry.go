@@ -76,7 +76,7 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 			case <-life:
 				s.abort(&reasonMaxDuration)
 			case <-idle:
-				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActivityUnixNanos.Load()))
+				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActiveNanos.Load()))
 				if remaining <= 0 {
 					s.abort(&reasonIdleTimeout)
 					remaining = tcp.IdleTimeout

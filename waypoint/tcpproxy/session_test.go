@@ -105,7 +105,7 @@ func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	return c
 }
 
-func (w *echoServerFixture) newEnv() *SharedSessionState {
+func (w *echoServerFixture) newEnv() *Proxy {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
@@ -114,7 +114,7 @@ func (w *echoServerFixture) newEnv() *SharedSessionState {
 			"full": newTestCluster("full", "10.0.0.1:80"),
 		},
 	})
-	return &SharedSessionState{
+	return &Proxy{
 		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 }
@@ -221,7 +221,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					s.ProxyUntilClosed(nil)
+					s.Serve(nil)
 				}()
 				if tt.client != nil {
 					tt.client(t, client, w, s)
@@ -305,7 +305,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	s := env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))
-	s.ProxyUntilClosed(o)
+	s.Serve(o)
 	if got := <-received; got != "first second" {
 		t.Errorf(`server received %q, want "first second"`, got)
 	}
@@ -321,9 +321,9 @@ type fakeExtAuthzFilter struct {
 
 func (a *fakeExtAuthzFilter) Name() string { return a.name }
 func (a *fakeExtAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
-	if !slices.Contains(c.PassedExtAuthzCheckKeys, a.name) {
-		c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks,
-			filter.PendingExtAuthzCheck{DeduplicationKey: a.name,
+	if !slices.Contains(c.PassedChecks, a.name) {
+		c.PendingChecks = append(c.PendingChecks,
+			filter.PendingCheck{DeduplicationKey: a.name,
 				CallService: func(context.Context) *filter.Denial {
 					a.callCount++
 					return a.denial
@@ -344,7 +344,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.NetworkFilter{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 			filterChainResolverFunc(func() *compiled.Chain { return chain }))
-		s.ProxyUntilClosed(nil) // if admitted, it fails with no cluster
+		s.Serve(nil) // if admitted, it fails with no cluster
 		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
 			t.Errorf("%v: started = %t with %d and %d checks, want a start only if allowed, and one check each",
@@ -368,7 +368,7 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 // ClientHello is rejected only if a policy matches on the server name.
 func TestInvalidClientHelloRejectedOnlyIfPolicyUsesSNI(t *testing.T) {
 	for _, reads := range []bool{false, true} {
-		s := (&SharedSessionState{}).NewSession(nil, &filter.Conn{UnreadableClientHello: true}, nil)
+		s := (&Proxy{}).NewSession(nil, &filter.Conn{UnreadableHello: true}, nil)
 		if d := s.runFilters(&compiled.Chain{TCP: &compiled.TCPProxy{}, ReadsServerName: reads}); (d != nil) != reads {
 			t.Errorf("ReadsServerName = %t: denial = %+v, want a denial only if true", reads, d)
 		}
@@ -389,7 +389,7 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLogger{w},
 			},
 		}
-	})).ProxyUntilClosed(nil)
+	})).Serve(nil)
 	if f := w.lastAccessLogRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
 		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("failure = %+v, flags %v, want EndpointReset with the UC flag", f, w.lastAccessLogRecord.Flags)

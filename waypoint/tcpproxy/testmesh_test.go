@@ -33,7 +33,7 @@ import (
 // calls startSession.
 type testMesh struct {
 	t                  *testing.T
-	env                *SharedSessionState
+	env                *Proxy
 	tcpProxyConfig     *compiled.TCPProxy
 	cluster            *compiled.Cluster
 	chain              atomic.Pointer[compiled.Chain]
@@ -131,7 +131,7 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
 			RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}
-		m.env = &SharedSessionState{
+		m.env = &Proxy{
 			Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}),
 			LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 				if info != nil {
@@ -235,9 +235,9 @@ func (m *testMesh) startSession() {
 		var o *sniff.Inspector
 		if m.clientHelloTimeout != nil {
 			o = sniff.NewInspector(down, time.Millisecond)
-			m.session.EnableTLSClientHelloInspection(*m.clientHelloTimeout)
+			m.session.InspectTLS(*m.clientHelloTimeout)
 		}
-		m.session.ProxyUntilClosed(o)
+		m.session.Serve(o)
 	}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	s, err := c.Open()

@@ -9,63 +9,62 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
 
-// EnforceConfigOnOpenConnections checks all open TCP sessions, in-flight
-// requests and HBONE connections against the active configuration. It drains or
-// closes those that the configuration no longer allows. It does not run filters
-// again or call external services.
-func (s *Server) EnforceConfigOnOpenConnections() {
+// Recheck checks all open TCP sessions, in-flight requests and HBONE
+// connections against the active configuration. It drains or closes those that
+// the configuration no longer allows. It does not run filters again or call
+// external services.
+func (s *Server) Recheck() {
 	s.recheckMu.Lock()
 	defer s.recheckMu.Unlock()
-	for session := range s.openTCPSessions.Range {
+	for session := range s.sessions.Range {
 		session.(*tcpproxy.Session).Recheck()
 	}
-	s.HTTPProxy.RecheckInFlightRequests()
+	s.HTTPProxy.Recheck()
 	for _, p := range s.boundPorts() {
 		if chain := p.ChainForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
 		}
-		p.drainConnsFailingNewTLSConfig()
+		p.drainUntrusted()
 	}
 }
 
-// A tunnelConfigSnapshot describes how one version of the configuration applies
-// to an open tunnel: which filter chains serve it, and whether it must be
-// drained or closed. It is immutable.
-type tunnelConfigSnapshot struct {
+// A view describes how one version of the configuration applies to an open
+// tunnel: which filter chains serve it, and whether it must be drained or
+// closed. It is immutable.
+type view struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
 	connectChain, destinationChain *compiled.Chain
-	// decisionForActiveRequests applies to everything that is in flight in the
-	// tunnel.
-	decisionForActiveRequests recheck.Decision
+	// activeDecision applies to everything that is in flight in the tunnel.
+	activeDecision recheck.Decision
 
 	// The following fields concern new HTTP requests in the tunnel.
 
-	// shouldRejectNewRequests is true if the tunnel accepts no more requests.
-	shouldRejectNewRequests bool
-	// haveNetworkFiltersChanged is true if the tunnel must first pass a network
-	// filter that was added or changed.
-	haveNetworkFiltersChanged bool
-	// rejectNewRequestsAfter, if not nil, is when the tunnel stops accepting
-	// requests because a guard for CONNECT requests was added or changed.
-	rejectNewRequestsAfter *time.Time
+	// rejectsNew is true if the tunnel accepts no more requests.
+	rejectsNew bool
+	// filtersChanged is true if the tunnel must first pass a network filter
+	// that was added or changed.
+	filtersChanged bool
+	// rejectAfter, if not nil, is when the tunnel stops accepting requests
+	// because a guard for CONNECT requests was added or changed.
+	rejectAfter *time.Time
 }
 
-// RecheckFilterChain implements [exchange.FilterChainResolver] and
-// [tcpproxy.FilterChainResolver].
-func (c *tunneledConn) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+// RecheckChain implements [exchange.ChainResolver] and
+// [tcpproxy.ChainResolver].
+func (c *tunneledConn) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	v := c.resolveActiveConfig()
-	return v.destinationChain, v.decisionForActiveRequests
+	return v.destinationChain, v.activeDecision
 }
 
-// ChainForNewRequest implements [exchange.FilterChainResolver].
+// ChainForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 	v := c.resolveActiveConfig()
-	if v.haveNetworkFiltersChanged {
+	if v.filtersChanged {
 		v = c.rerunNetworkFilters()
 	}
-	if v.shouldRejectNewRequests || v.rejectNewRequestsAfter != nil && !time.Now().Before(*v.rejectNewRequestsAfter) {
+	if v.rejectsNew || v.rejectAfter != nil && !time.Now().Before(*v.rejectAfter) {
 		return nil
 	}
 	return v.destinationChain
@@ -75,21 +74,21 @@ func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
 // tunnel: which filter chains serve it, and whether it must be drained or
 // closed. The result is cached until the next configuration push. The method
 // never blocks on an external service.
-func (c *tunneledConn) resolveActiveConfig() *tunnelConfigSnapshot {
-	if v := c.resolvedConfig.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
+func (c *tunneledConn) resolveActiveConfig() *view {
+	if v := c.current.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, last := c.server.ActiveConfig.Load(), c.resolvedConfig.Load()
+	p, last := c.server.ActiveConfig.Load(), c.current.Load()
 	if last != nil && last.config == p {
 		return last
 	}
-	v := &c.initialConfigSnapshot
+	v := &c.firstView
 	if last != nil {
-		v = new(tunnelConfigSnapshot)
+		v = new(view)
 	}
-	v.connectChain = c.authzStateOfCONNECT.ChainResolverForCONNECT.ChainForNewRequest()
+	v.connectChain = c.connectAuthz.ChainResolverForCONNECT.ChainForNewRequest()
 	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
 		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
 			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
@@ -98,43 +97,43 @@ func (c *tunneledConn) resolveActiveConfig() *tunnelConfigSnapshot {
 	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
 		*v = *last
 	} else {
-		c.decideDrainOrCloseLocked(v)
+		c.decideLocked(v)
 	}
 	v.config = p
-	c.resolvedConfig.Store(v)
+	c.current.Store(v)
 	return v
 }
 
-// decideDrainOrCloseLocked decides whether an open tunnel must be drained or
-// closed after a configuration push. v holds the tunnel's filter chains in the
-// new configuration, and receives the decision. The decision is based on how
-// those chains differ from the filters that originally allowed the tunnel.
-func (c *tunneledConn) decideDrainOrCloseLocked(v *tunnelConfigSnapshot) {
+// decideLocked decides whether an open tunnel must be drained or closed after a
+// configuration push. v holds the tunnel's filter chains in the new
+// configuration, and receives the decision. The decision is based on how those
+// chains differ from the filters that originally allowed the tunnel.
+func (c *tunneledConn) decideLocked(v *view) {
 	if v.connectChain == nil || v.connectChain.ConfigErr != nil {
-		v.decisionForActiveRequests, v.shouldRejectNewRequests = recheck.Decision{Action: recheck.Drain}, true
+		v.activeDecision, v.rejectsNew = recheck.Decision{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.CheckConnection(c.authzStateOfCONNECT.NetworkFiltersAtAdmission, v.connectChain.NetworkPlan,
-		c.authzStateOfCONNECT.HBONEConn)
-	if c.shouldRecheckNetworkFilters(v) {
-		network = network.StricterOf(recheck.CheckConnection(c.networkFiltersAtAdmission,
+	network := recheck.CheckConnection(c.connectAuthz.NetworkFilters, v.connectChain.NetworkPlan,
+		c.connectAuthz.HBONEConn)
+	if c.needsRecheck(v) {
+		network = network.Stricter(recheck.CheckConnection(c.admittedFilters,
 			v.destinationChain.NetworkPlan, &c.connInfo))
 	}
-	request := c.authzStateOfCONNECT.ReauthorizeWithNewConfig(v.connectChain.HTTP)
-	v.decisionForActiveRequests = network.StricterOf(request)
-	v.shouldRejectNewRequests = v.decisionForActiveRequests.Action == recheck.Deny
-	v.haveNetworkFiltersChanged = !v.shouldRejectNewRequests && network.Action == recheck.Drain
+	request := c.connectAuthz.Recheck(v.connectChain.HTTP)
+	v.activeDecision = network.Stricter(request)
+	v.rejectsNew = v.activeDecision.Action == recheck.Deny
+	v.filtersChanged = !v.rejectsNew && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.rejectNewRequestsAfter = new(
-			c.authzStateOfCONNECT.ChainResolverForCONNECT.(*listeningSocket).drainDeadline(v.connectChain))
+		v.rejectAfter = new(
+			c.connectAuthz.ChainResolverForCONNECT.(*listeningSocket).drainDeadline(v.connectChain))
 	}
 }
 
-// shouldRecheckNetworkFilters reports whether c is responsible for checking the
-// destination's network filters again after a configuration push. It returns
-// true for a tunnel that carries HTTP to a valid HTTP filter chain in v. A
-// tunnel that carries plain TCP leaves that check to its [tcpproxy.Session].
-func (c *tunneledConn) shouldRecheckNetworkFilters(v *tunnelConfigSnapshot) bool {
+// needsRecheck reports whether c is responsible for checking the destination's
+// network filters again after a configuration push. It returns true for a
+// tunnel that carries HTTP to a valid HTTP filter chain in v. A tunnel that
+// carries plain TCP leaves that check to its [tcpproxy.Session].
+func (c *tunneledConn) needsRecheck(v *view) bool {
 	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
 		v.destinationChain.ConfigErr == nil
 }
@@ -147,63 +146,59 @@ func (c *tunneledConn) shouldRecheckNetworkFilters(v *tunnelConfigSnapshot) bool
 //
 // Requests that are already in flight do not wait for the filters. They keep
 // reading the tunnel's [filter.Conn], so the filters run on copies of it.
-func (c *tunneledConn) rerunNetworkFilters() *tunnelConfigSnapshot {
+func (c *tunneledConn) rerunNetworkFilters() *view {
 	c.networkFiltersMu.Lock()
 	defer c.networkFiltersMu.Unlock()
 	for {
 		v := c.resolveActiveConfig()
-		if !v.haveNetworkFiltersChanged {
+		if !v.filtersChanged {
 			return v
 		}
-		outer, allowed := reauthorizeWithNetworkFilters(c.authzStateOfCONNECT.HBONEConn,
-			c.authzStateOfCONNECT.NetworkFiltersAtAdmission, v.connectChain)
+		outer, allowed := recheckNetwork(c.connectAuthz.HBONEConn,
+			c.connectAuthz.NetworkFilters, v.connectChain)
 		inside := &c.connInfo
-		if allowed && c.shouldRecheckNetworkFilters(v) {
-			inside, allowed = reauthorizeWithNetworkFilters(&c.connInfo, c.networkFiltersAtAdmission,
-				v.destinationChain)
+		if allowed && c.needsRecheck(v) {
+			inside, allowed = recheckNetwork(&c.connInfo, c.admittedFilters, v.destinationChain)
 		}
-		next := &tunnelConfigSnapshot{
+		next := &view{
 			config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain,
 		}
 		c.mu.Lock()
 		if allowed {
-			c.authzStateOfCONNECT.HBONEConn, c.authzStateOfCONNECT.NetworkFiltersAtAdmission = outer,
-				v.connectChain.NetworkPlan
-			if c.shouldRecheckNetworkFilters(v) {
-				c.connInfo.PassedExtAuthzCheckKeys, c.networkFiltersAtAdmission = inside.PassedExtAuthzCheckKeys,
+			c.connectAuthz.HBONEConn, c.connectAuthz.NetworkFilters = outer, v.connectChain.NetworkPlan
+			if c.needsRecheck(v) {
+				c.connInfo.PassedChecks, c.admittedFilters = inside.PassedChecks,
 					v.destinationChain.NetworkPlan
 			}
-			c.decideDrainOrCloseLocked(next)
+			c.decideLocked(next)
 			if !inside.FilterState.Equal(&c.connInfo.FilterState) {
 				// The client must reconnect before HTTP filters see the new
 				// state.
-				next.decisionForActiveRequests = next.decisionForActiveRequests.StricterOf(
+				next.activeDecision = next.activeDecision.Stricter(
 					recheck.Decision{Action: recheck.Drain})
 			}
 		} else {
-			next.decisionForActiveRequests, next.shouldRejectNewRequests = v.decisionForActiveRequests, true
+			next.activeDecision, next.rejectsNew = v.activeDecision, true
 		}
-		c.resolvedConfig.Store(next)
+		c.current.Store(next)
 		c.mu.Unlock()
 	}
 }
 
-// reauthorizeWithNetworkFilters runs the network filters of chain for an open
-// connection, and reports whether they allow it. The filters run on a copy of
-// conn, and that copy is returned.
+// recheckNetwork runs the network filters of chain for an open connection, and
+// reports whether they allow it. The filters run on a copy of conn, and that
+// copy is returned.
 //
 // passed lists the filters that the connection has already passed. If chain has
 // the same non-RBAC filters as that list, no filter runs, and the result is
 // conn itself and true.
-func reauthorizeWithNetworkFilters(
-	conn *filter.Conn, passed *recheck.AccessControlFilterList, chain *compiled.Chain,
-) (_ *filter.Conn, allowed bool) {
-	if recheck.FiltersEqualIgnoringRBAC(passed, chain.NetworkPlan) {
+func recheckNetwork(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
+	if recheck.EqualExceptRBAC(passed, chain.NetworkPlan) {
 		return conn, true
 	}
 	clone := conn.Clone()
-	clone.HasPassedAllNetworkFilters = true
-	return clone, runNetworkFilters(noopStreamResetNotifier{}, chain, clone) == nil
+	clone.Admitted = true
+	return clone, runNetworkFilters(nopNotifier{}, chain, clone) == nil
 }
 
 // drainDeadline returns when tunnels that predate a filter change on this port
@@ -217,22 +212,21 @@ func reauthorizeWithNetworkFilters(
 func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.ConfigErr == nil &&
-		!recheck.FiltersEqualIgnoringRBAC(p.authzFiltersForCONNECT, chain.HTTP.RecheckPlan) {
-		p.authzFiltersForCONNECT, p.lastNonRBACFilterChangeTime = chain.HTTP.RecheckPlan, time.Now()
+	if chain.ConfigErr == nil && !recheck.EqualExceptRBAC(p.authzFiltersForCONNECT, chain.HTTP.RecheckPlan) {
+		p.authzFiltersForCONNECT, p.guardsChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
-	return p.lastNonRBACFilterChangeTime.Add(p.server.DrainTime)
+	return p.guardsChangedAt.Add(p.server.DrainTime)
 }
 
-// drainConnsFailingNewTLSConfig drains the HBONE connections whose handshake
-// would fail under the listener's current TLS settings.
-func (p *listeningSocket) drainConnsFailingNewTLSConfig() {
+// drainUntrusted drains the HBONE connections whose handshake would fail under
+// the listener's current TLS settings.
+func (p *listeningSocket) drainUntrusted() {
 	l := p.currentListener()
 	if l == nil || l.TLS == nil {
 		return
 	}
 	ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
-	if err != nil || ctx.CheckSecretsAvailable() != nil {
+	if err != nil || ctx.CheckSecrets() != nil {
 		// Without usable settings no client could reconnect, so draining would
 		// only cause an outage. A secret's arrival triggers the next recheck.
 		return
@@ -240,10 +234,10 @@ func (p *listeningSocket) drainConnsFailingNewTLSConfig() {
 	settings := ctx.ClientVerificationSettings()
 	for _, c := range p.acceptor.Conns() {
 		client := c.UserData.(*hboneClient)
-		if client.tlsSettingsAtLastVerification == settings {
+		if client.verifiedWith == settings {
 			continue
 		}
-		client.tlsSettingsAtLastVerification = settings
+		client.verifiedWith = settings
 		if err := ctx.ReverifyOpenConnection(c.TLS, client.connectedAt); err != nil {
 			p.server.Log.Warn(
 				"draining an HBONE connection because the listener's TLS settings no longer accept the client",

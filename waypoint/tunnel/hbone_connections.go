@@ -27,11 +27,11 @@ import (
 func (p *listeningSocket) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
-		ShouldRejectStream:    p.shouldRejectTunnel,
-		OnHandshakeError:      p.server.OnHandshakeError,
-		OnTunnelsIdleOrClosed: p.server.MemoryReclaimer.NotifyTunnelsIdleOrClosed,
-		ConnLimit:             &p.server.ConnLimit,
-		PendingConns:          &p.server.PendingConns, Logger: p.server.Log,
+		ShouldRejectStream: p.shouldRejectTunnel,
+		OnHandshakeError:   p.server.OnHandshakeError,
+		OnTunnelsReleased:  p.server.Releaser.TunnelsReleased,
+		ConnLimit:          &p.server.ConnLimit,
+		PendingConns:       &p.server.PendingConns, Logger: p.server.Log,
 	}
 }
 
@@ -43,7 +43,7 @@ func (p *listeningSocket) currentListener() *compiled.Listener {
 			return l
 		}
 	}
-	return p.lastListenerConfig.Load()
+	return p.lastListener.Load()
 }
 
 func (p *listeningSocket) tlsConfig() (*tls.Config, error) {
@@ -84,22 +84,21 @@ func (p *listeningSocket) h2Options() h2.Options {
 type hboneClient struct {
 	filter.Conn
 	connectedAt time.Time
-	// tlsSettingsAtLastVerification identifies the TLS settings that the client
-	// was last verified against after a push. It is guarded by
-	// Server.recheckMu.
-	tlsSettingsAtLastVerification identity.ClientVerificationSettings
+	// verifiedWith identifies the TLS settings that the client was last
+	// verified against after a push. It is guarded by Server.recheckMu.
+	verifiedWith identity.ClientVerificationSettings
 }
 
 // onConnOpened stores the addresses and TLS identities of c in c.UserData, for
 // use by all CONNECT requests on the connection.
 func (p *listeningSocket) onConnOpened(c *hbone.Conn) {
-	remote := hbone.AddrPortFromNetAddr(c.RemoteAddr)
+	remote := hbone.AddrPort(c.RemoteAddr)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: p.server.newConnID(), LocalAddr: hbone.AddrPortFromNetAddr(c.LocalAddr), RemoteAddr: remote,
+		ID: p.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
 		RemoteAddrString: remote.String(), TLS: true,
 		// Policies and logs must see the name in lower case, as in Envoy.
-		RequestedServerName: sniff.LowercaseSNI(c.TLS.ServerName),
-		TLSHandshakeInfo:    &telemetry.TLS{State: &c.TLS},
+		ServerName: sniff.LowercaseSNI(c.TLS.ServerName),
+		Handshake:  &telemetry.TLS{State: &c.TLS},
 	}}
 	if l := p.currentListener(); l != nil && l.TLS != nil {
 		info.ListenerName = l.Name
@@ -107,7 +106,7 @@ func (p *listeningSocket) onConnOpened(c *hbone.Conn) {
 			peer := ctx.AuthenticatedPeer(&c.TLS)
 			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
 				peer.Subject, peer.DNSSANs
-			info.TLSHandshakeInfo.PeerURISANs = strings.Join(peer.URISANs, ",")
+			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
 	c.UserData = info
@@ -134,8 +133,8 @@ func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	p.server.HTTPProxy.ServeStream(st, info, chain, p)
 }
 
-// ChainForNewRequest implements [exchange.FilterChainResolver]. It returns the
-// filter chain for CONNECT requests on the port, or nil if there is none.
+// ChainForNewRequest implements [exchange.ChainResolver]. It returns the filter
+// chain for CONNECT requests on the port, or nil if there is none.
 func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
@@ -147,8 +146,8 @@ func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
 	return nil
 }
 
-// RecheckFilterChain implements [exchange.FilterChainResolver].
-func (p *listeningSocket) RecheckFilterChain() (*compiled.Chain, recheck.Decision) {
+// RecheckChain implements [exchange.ChainResolver].
+func (p *listeningSocket) RecheckChain() (*compiled.Chain, recheck.Decision) {
 	return p.ChainForNewRequest(), recheck.Decision{}
 }
 
@@ -162,10 +161,10 @@ func (p *listeningSocket) RecheckFilterChain() (*compiled.Chain, recheck.Decisio
 // The new tunnel is then reset with REFUSED_STREAM, so the client can retry.
 func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
-	if p.server.TunnelEvictor.EvictTunnelFor(info.RemoteAddr) {
+	if p.server.Evictor.EvictTunnelFor(info.RemoteAddr) {
 		return false
 	}
-	p.server.OverloadRejectedTunnels.Add(1)
+	p.server.RejectedTunnels.Add(1)
 	chain := p.ChainForNewRequest()
 	if chain == nil {
 		return true
@@ -174,22 +173,21 @@ func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name,
 		ResponseCodeDetails: "overload",
 	}
-	info.FillTelemetryRecord(&r)
+	info.FillRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{TelemetryRecord: &r, Cause: failures.Overload})
+	p.server.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}
 	return true
 }
 
-// listConnections returns all HBONE connections, for
-// [memory.FairTunnelEvictor].
-func (s *Server) listConnections() (all []memory.HBONEConnection) {
+// listConnections returns all HBONE connections, for [memory.Evictor].
+func (s *Server) listConnections() (all []memory.Conn) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {
 			info := &c.UserData.(*hboneClient).Conn
-			all = append(all, memory.HBONEConnection{
+			all = append(all, memory.Conn{
 				ClientIdentity: info.PeerURISAN, RemoteAddr: info.RemoteAddr, TunnelShedder: c.HTTP2Conn(),
 			})
 		}

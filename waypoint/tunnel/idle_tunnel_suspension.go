@@ -6,20 +6,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// awaitDataOrSuspend waits for the client's first bytes in the tunnel, and
-// returns false when they arrive. If the tunnel stays idle for a while, it
-// returns true instead, and the caller must return so that its goroutine exits.
-// The tunnel stays open, and a new goroutine serves it when data arrives.
-func (c *tunneledConn) awaitDataOrSuspend() bool {
+// awaitData waits for the client's first bytes in the tunnel, and returns false
+// when they arrive. If the tunnel stays idle for a while, it returns true
+// instead, and the caller must return so that its goroutine exits. The tunnel
+// stays open, and a new goroutine serves it when data arrives.
+func (c *tunneledConn) awaitData() bool {
 	waits, ok := c.httpConn.Conn.(interface {
-		WaitReadableOrReleaseGoroutine(h2.SuspendableStreamHandler) bool
+		WaitOrSuspend(h2.SuspendableStreamHandler) bool
 	})
-	return ok && waits.WaitReadableOrReleaseGoroutine(c)
+	return ok && waits.WaitOrSuspend(c)
 }
 
 // Suspend implements [h2.SuspendableStreamHandler]. It is called before an idle
 // tunnel releases its goroutine, and returns the function that continues to
 // serve the tunnel.
 func (c *tunneledConn) Suspend() (resume func()) {
-	return func() { c.server.serveWithHTTPCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
+	return func() { c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

@@ -24,27 +24,27 @@ type listeningSocket struct {
 	addr     netip.AddrPort
 	listener net.Listener
 	acceptor *hbone.Acceptor
-	// lastListenerConfig is the most recent listener for the address. After the
+	// lastListener is the most recent listener for the address. After the
 	// listener has been removed, the remaining connections drain with this
 	// configuration.
-	lastListenerConfig atomic.Pointer[compiled.Listener]
+	lastListener atomic.Pointer[compiled.Listener]
 
 	mu sync.Mutex
 	// Of the HTTP filters for CONNECT requests.
-	authzFiltersForCONNECT *recheck.AccessControlFilterList
+	authzFiltersForCONNECT *recheck.Plan
 	// When the non-RBAC filters last changed.
-	lastNonRBACFilterChangeTime time.Time
+	guardsChangedAt time.Time
 }
 
-// SyncListeningSockets opens and closes listening sockets to match the
-// listeners in the given configuration. It returns an error if an address could
-// not be bound.
+// SyncListeners opens and closes listening sockets to match the listeners in
+// the given configuration. It returns an error if an address could not be
+// bound.
 //
 // A listener whose certificate has not arrived is not bound yet; the method is
 // called again when it arrives. Keeping the port closed is safer, because a
 // client tries another endpoint after a refused connection, but loses a request
 // after a failed handshake.
-func (s *Server) SyncListeningSockets(prog *compiled.Config) error {
+func (s *Server) SyncListeners(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -60,25 +60,25 @@ func (s *Server) SyncListeningSockets(prog *compiled.Config) error {
 	}
 	// Close removed addresses first, because they may conflict with new ones.
 	// For example, 0.0.0.0 conflicts with every other address.
-	for a, p := range s.portsByAddr {
+	for a, p := range s.ports {
 		if wanted[a] == nil {
 			_ = p.listener.Close() // open connections are not affected
 			p.acceptor.Drain(hbone.DrainOptions{
 				StreamGracePeriod: s.DrainTime, NewConnGoAwayDelay: s.NewConnGoAwayDelay,
 			})
-			delete(s.portsByAddr, a)
+			delete(s.ports, a)
 		}
 	}
 	var failed error
 	for a, l := range wanted {
-		if s.portsByAddr[a] == nil && s.shouldBindListener(l) {
+		if s.ports[a] == nil && s.shouldBindListener(l) {
 			if err := s.listenLocked(a); err != nil {
 				failed = fmt.Errorf("listener %q: failed to listen on %s: %w", l.Name, a, err)
 				continue
 			}
 		}
-		if p := s.portsByAddr[a]; p != nil {
-			p.lastListenerConfig.Store(l)
+		if p := s.ports[a]; p != nil {
+			p.lastListener.Store(l)
 		}
 	}
 	return failed
@@ -92,7 +92,7 @@ func (s *Server) shouldBindListener(l *compiled.Listener) bool {
 		return true
 	}
 	ctx, err := s.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
-	return err != nil || ctx.CheckSecretsAvailable() == nil
+	return err != nil || ctx.CheckSecrets() == nil
 }
 
 // listenLocked binds the address a and starts accepting connections on it. The
@@ -104,7 +104,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 	}
 	p := &listeningSocket{server: s, addr: a, listener: l}
 	p.acceptor = p.newAcceptor()
-	s.portsByAddr[a], s.acceptors = p, append(s.acceptors, p.acceptor)
+	s.ports[a], s.acceptors = p, append(s.acceptors, p.acceptor)
 	s.Log.Info("listening", "address", l.Addr().String())
 	go func() {
 		if err := p.acceptor.Serve(context.Background(), l); err != nil {
@@ -118,7 +118,7 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 func (s *Server) boundPorts() []*listeningSocket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.portsByAddr))
+	return slices.Collect(maps.Values(s.ports))
 }
 
 // IsListening reports whether all addresses of the listeners in prog are bound.
@@ -126,7 +126,7 @@ func (s *Server) IsListening(prog *compiled.Config) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !slices.ContainsFunc(prog.Listeners, func(l *compiled.Listener) bool {
-		return slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool { return s.portsByAddr[a] == nil })
+		return slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool { return s.ports[a] == nil })
 	})
 }
 
@@ -134,7 +134,7 @@ func (s *Server) IsListening(prog *compiled.Config) bool {
 func (s *Server) Addresses() (all []net.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, p := range s.portsByAddr {
+	for _, p := range s.ports {
 		all = append(all, p.listener.Addr())
 	}
 	return all
@@ -144,7 +144,7 @@ func (s *Server) Addresses() (all []net.Addr) {
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
-	for _, p := range s.portsByAddr {
+	for _, p := range s.ports {
 		_ = p.listener.Close() // the process is exiting
 	}
 	s.mu.Unlock()

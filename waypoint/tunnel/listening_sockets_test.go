@@ -41,9 +41,9 @@ type testServer struct {
 func newTestServer(t *testing.T) *testServer {
 	s := &testServer{}
 	s.Server = New(Options{
-		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPProxy: &exchange.HTTPProxy{},
-		MemoryReclaimer: &memory.FreeMemoryReleaser{},
-		Log:             slog.New(slog.DiscardHandler), Listen: s.listen,
+		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPProxy: &exchange.Proxy{},
+		Releaser: &memory.Releaser{},
+		Log:      slog.New(slog.DiscardHandler), Listen: s.listen,
 	})
 	s.ActiveConfig.Store(&compiled.Config{})
 	t.Cleanup(s.Close)
@@ -77,7 +77,7 @@ func (s *testServer) wantEvents(t *testing.T, want ...string) {
 
 func (s *testServer) activateConfig(p *compiled.Config) error {
 	s.ActiveConfig.Store(p)
-	return s.SyncListeningSockets(p)
+	return s.SyncListeners(p)
 }
 
 // configWithListeners returns a Config with one listener for each address.

@@ -12,21 +12,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// A serverFirstProtocolDetector diagnoses a Service port that is configured as
-// HTTP but serves a server-first protocol, such as MySQL or SMTP. Connections
-// to such a port hang without any error. The proxy waits for the client to send
-// a request, and the client waits for the server's greeting.
+// A serverFirstDetector diagnoses a Service port that is configured as HTTP but
+// serves a server-first protocol, such as MySQL or SMTP. Connections to such a
+// port hang without any error. The proxy waits for the client to send a
+// request, and the client waits for the server's greeting.
 //
 // The detector acts if a client has sent nothing for a while and the Service
 // has never responded to a request. It then connects to an endpoint itself, to
 // see whether the server sends a greeting. That test is needed because most
 // silent clients have just opened a connection for later use, and their servers
 // send nothing.
-type serverFirstProtocolDetector struct {
+type serverFirstDetector struct {
 	mu sync.Mutex
-	// lastProbedAtByChainName maps a filter chain name to the time of its last
-	// probe. A time in the future marks a server-first service.
-	lastProbedAtByChainName map[string]time.Time
+	// lastProbed maps a filter chain name to the time of its last probe. A time
+	// in the future marks a server-first service.
+	lastProbed map[string]time.Time
 }
 
 const (
@@ -48,7 +48,7 @@ const (
 // Service's server turns out to send a greeting, a failure is logged. For a
 // Service that has already responded to HTTP requests, the method returns
 // almost immediately.
-func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
+func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return
 	}
@@ -58,39 +58,39 @@ func (k *serverFirstProtocolDetector) watchSilentClient(s *Server, c *tunneledCo
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	at, now := k.lastProbedAtByChainName[chain.Name], time.Now()
+	at, now := k.lastProbed[chain.Name], time.Now()
 	isServerFirst := at.After(now)
 	if !isServerFirst && now.Sub(at) < reprobeInterval {
 		return
 	}
-	if k.lastProbedAtByChainName == nil {
-		k.lastProbedAtByChainName = map[string]time.Time{}
+	if k.lastProbed == nil {
+		k.lastProbed = map[string]time.Time{}
 	}
 	if !isServerFirst {
-		k.lastProbedAtByChainName[chain.Name] = now
+		k.lastProbed[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
-	r := newConnTelemetryRecord(&c.connInfo, now)
+	r := newConnRecord(&c.connInfo, now)
 	r.FilterChain = chain.Name
 	time.AfterFunc(clientSilenceThreshold, func() {
 		switch {
-		case c.clientSentDataOrClosed.Load():
+		case c.clientActive.Load():
 			if !isServerFirst { // the next client may be silent
-				k.recordProbeTimeForChain(chain.Name, time.Time{})
+				k.recordProbe(chain.Name, time.Time{})
 			}
 			return
 		case !isServerFirst && !upstreamSendsDataFirst(upstream):
 			return
 		}
-		k.recordProbeTimeForChain(chain.Name, time.Now().Add(neverReprobeDelay))
+		k.recordProbe(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
-		s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{TelemetryRecord: r, Cause: failures.ServerFirst})
+		s.FailureLog.Diagnose(&diagnosis.Failure{Record: r, Cause: failures.ServerFirst})
 	})
 }
 
-func (k *serverFirstProtocolDetector) recordProbeTimeForChain(chain string, at time.Time) {
+func (k *serverFirstDetector) recordProbe(chain string, at time.Time) {
 	k.mu.Lock()
-	k.lastProbedAtByChainName[chain] = at
+	k.lastProbed[chain] = at
 	k.mu.Unlock()
 }
 

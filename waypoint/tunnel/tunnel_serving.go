@@ -48,13 +48,13 @@ type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
 	// HTTPProxy serves all HTTP requests, including CONNECT. New sets its
 	// NewTunnelHandler field.
-	HTTPProxy       *exchange.HTTPProxy
-	TCPProxyEnv     *tcpproxy.SharedSessionState
-	HTTP2Options    h2.Options // base options for downstream HTTP/2
-	TLSContexts     *identity.ContextCache
-	MemoryReclaimer *memory.FreeMemoryReleaser
-	FailureLog      *diagnosis.Log
-	Log             *slog.Logger
+	HTTPProxy    *exchange.Proxy
+	TCPProxy     *tcpproxy.Proxy
+	HTTP2Options h2.Options // base options for downstream HTTP/2
+	TLSContexts  *identity.ContextCache
+	Releaser     *memory.Releaser
+	FailureLog   *diagnosis.Log
+	Log          *slog.Logger
 
 	// Listen binds a listener address from the configuration.
 	Listen func(netip.AddrPort) (net.Listener, error)
@@ -76,31 +76,30 @@ type Options struct {
 // tunnels that clients open on them.
 type Server struct {
 	Options
-	// TunnelEvictor evicts tunnels in favor of clients that have fewer of them.
-	TunnelEvictor *memory.FairTunnelEvictor
-	// OverloadRejectedTunnels counts the tunnels that were rejected because no
-	// other tunnel could be evicted.
-	OverloadRejectedTunnels atomic.Uint64
-	ConnLimit               hbone.ConnLimit          // shared by all ports
-	PendingConns            hbone.PendingConnLimiter // connections without a stream, on all ports
+	// Evictor evicts tunnels in favor of clients that have fewer of them.
+	Evictor *memory.Evictor
+	// RejectedTunnels counts the tunnels that were rejected because no other
+	// tunnel could be evicted.
+	RejectedTunnels atomic.Uint64
+	ConnLimit       hbone.ConnLimit          // shared by all ports
+	PendingConns    hbone.PendingConnLimiter // connections without a stream, on all ports
 
-	mu          sync.Mutex
-	portsByAddr map[netip.AddrPort]*listeningSocket
-	acceptors   []*hbone.Acceptor // includes closed ports that are draining
-	closed      bool
+	mu        sync.Mutex
+	ports     map[netip.AddrPort]*listeningSocket
+	acceptors []*hbone.Acceptor // includes closed ports that are draining
+	closed    bool
 
-	openTCPSessions             sync.Map // set of open *tcpproxy.Session
-	serverFirstProtocolDetector serverFirstProtocolDetector
-	recheckMu                   sync.Mutex
-	lastConnID                  atomic.Uint64
+	sessions            sync.Map // set of open *tcpproxy.Session
+	serverFirstDetector serverFirstDetector
+	recheckMu           sync.Mutex
+	lastConnID          atomic.Uint64
 }
 
-// New returns a Server that is not listening yet; see
-// [Server.SyncListeningSockets].
+// New returns a Server that is not listening yet; see [Server.SyncListeners].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
-	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*listeningSocket{}}
-	s.TunnelEvictor = memory.NewFairShare(s.listConnections)
+	s := &Server{Options: o, ports: map[netip.AddrPort]*listeningSocket{}}
+	s.Evictor = memory.NewEvictor(s.listConnections)
 	o.HTTPProxy.NewTunnelHandler = s.newTunnelHandler
 	return s
 }
@@ -119,15 +118,15 @@ func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 // Envoy behaves the same way in both cases.
 func (s *Server) newTunnelHandler(
 	x *filter.Exchange, a *exchange.TunnelAuthzState, to *compiled.InternalListener,
-) exchange.ConnectTunnelHandler {
+) exchange.TunnelHandler {
 	if to.ConfigErr != nil {
 		return nil // the exchange reports the reason
 	}
-	c := &tunneledConn{server: s, authzStateOfCONNECT: a, listenerName: to.Name, internalListener: to}
+	c := &tunneledConn{server: s, connectAuthz: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
-	in.ID, in.ClientWorkload, in.TunnelStartUnixNanos = s.newConnID(), x.Conn.ClientWorkload, x.Record.Start.UnixNano()
+	in.ID, in.ClientWorkload, in.StartUnixNanos = s.newConnID(), x.Conn.ClientWorkload, x.Record.Start.UnixNano()
 	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
-	x.Conn.FilterState.CopyEntriesForUpstreamConn(&x.State, &in.FilterState)
+	x.Conn.FilterState.ForUpstream(&x.State, &in.FilterState)
 	// Restore the addresses as the original_dst listener filter does.
 	if to.RestoresOriginalDst {
 		in.LocalAddr = originalDst(&in.FilterState)
@@ -138,9 +137,9 @@ func (s *Server) newTunnelHandler(
 		}
 	}
 	c.authority, _ = in.FilterState.Get(filter.AuthorityKey)
-	c.filterChainsByProtocol = to.Lookup(c.authority, in.LocalAddr)
-	if c.filterChainsByProtocol == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
-		logMissingFilterChain(in, to, nil) // the exchange writes the failure log
+	c.chains = to.Lookup(c.authority, in.LocalAddr)
+	if c.chains == nil && (!in.LocalAddr.IsValid() || !to.InspectsHTTP(in.LocalAddr.Port())) {
+		logNoChain(in, to, nil) // the exchange writes the failure log
 		return nil
 	}
 	return c
@@ -149,7 +148,7 @@ func (s *Server) newTunnelHandler(
 // originalDst returns the destination of a CONNECT request from filter state,
 // as the original_dst listener filter does. As in Envoy, the result is invalid
 // for a hostname, a missing or invalid port, or an IPv4-mapped address.
-func originalDst(state *filter.FilterStateMap) netip.AddrPort {
+func originalDst(state *filter.State) netip.AddrPort {
 	text, _ := state.Get(filter.OriginalDstLocalKey)
 	a, err := netip.ParseAddrPort(text)
 	if err != nil || a.Addr().Is4In6() || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
@@ -168,19 +167,19 @@ func hasCanonicalPort(text string) bool {
 // A tunneledConn is the connection inside a tunnel. It keeps the information
 // needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
-	server                 *Server
-	authzStateOfCONNECT    *exchange.TunnelAuthzState
-	connInfo               filter.Conn
-	listenerName           string
-	authority              string
-	protocol               compiled.SniffedProtocol
-	clientSentDataOrClosed atomic.Bool
-	httpConn               exchange.DownstreamConn // used only for HTTP
+	server       *Server
+	connectAuthz *exchange.TunnelAuthzState
+	connInfo     filter.Conn
+	listenerName string
+	authority    string
+	protocol     compiled.SniffedProtocol
+	clientActive atomic.Bool
+	httpConn     exchange.DownstreamConn // used only for HTTP
 
-	// internalListener and filterChainsByProtocol are the results of routing
-	// the CONNECT request. Serve clears them.
-	internalListener       *compiled.InternalListener
-	filterChainsByProtocol *compiled.ProtocolMatch
+	// internalListener and chains are the results of routing the CONNECT
+	// request. Serve clears them.
+	internalListener *compiled.InternalListener
+	chains           *compiled.ProtocolMatch
 
 	carriesHTTP bool // set before the first view is computed
 
@@ -188,21 +187,21 @@ type tunneledConn struct {
 	// which may involve calling a service. It is taken before mu.
 	networkFiltersMu sync.Mutex
 	// mu is held while a view is computed. It guards admission and
-	// networkFiltersAtAdmission.
+	// admittedFilters.
 	mu sync.Mutex
 	// The network filters that an HTTP tunnel has passed.
-	networkFiltersAtAdmission *recheck.AccessControlFilterList
+	admittedFilters *recheck.Plan
 	// nil until it is first needed.
-	resolvedConfig atomic.Pointer[tunnelConfigSnapshot]
+	current atomic.Pointer[view]
 	// Saves an allocation while no push arrives.
-	initialConfigSnapshot tunnelConfigSnapshot
+	firstView view
 }
 
-// Serve implements [exchange.ConnectTunnelHandler].
+// Serve implements [exchange.TunnelHandler].
 func (c *tunneledConn) Serve(t message.TransportConn) {
-	s, to, leaf := c.server, c.internalListener, c.filterChainsByProtocol
+	s, to, leaf := c.server, c.internalListener, c.chains
 	// A long-lived tunnel must not keep an old configuration alive.
-	c.internalListener, c.filterChainsByProtocol = nil, nil
+	c.internalListener, c.chains = nil, nil
 	port := c.connInfo.LocalAddr.Port()
 	var o *sniff.Inspector
 	// Skip protocol detection if the chain does not depend on the protocol.
@@ -210,13 +209,13 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
 		o = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
-			s.serverFirstProtocolDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
+			s.serverFirstDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
 		c.protocol, err = o.DetectProtocol()
-		c.clientSentDataOrClosed.Store(true)
-		if err != nil && !canServeAsTCPAfterSniffError(err, to) {
-			t.Reset(resetCodeForSniffError(err))
+		c.clientActive.Store(true)
+		if err != nil && !canFallBackToTCP(err, to) {
+			t.Reset(sniffResetCode(err))
 			return
 		}
 	}
@@ -225,7 +224,7 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 		chain = s.ActiveConfig.Load().ServingChain(leaf.ForProtocol(c.protocol))
 	}
 	if chain == nil {
-		logMissingFilterChain(&c.connInfo, to, s.FailureLog)
+		logNoChain(&c.connInfo, to, s.FailureLog)
 		t.Reset(message.ConnectError)
 		return
 	}
@@ -233,7 +232,7 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 	case chain.HTTP != nil:
 		s.serveHTTP(t, c, chain, o.BufferedBytes())
 	case chain.TCP != nil || chain.ConfigErr != nil:
-		session := s.TCPProxyEnv.NewSession(t, &c.connInfo, c)
+		session := s.TCPProxy.NewSession(t, &c.connInfo, c)
 		if to.InspectsTLS(port) {
 			if o == nil {
 				o = sniff.NewInspector(t, to.InspectTimeout)
@@ -241,34 +240,34 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 			// If only logs need the server name, read it as the ClientHello
 			// passes through instead of waiting for it.
 			if !chain.ReadsServerName {
-				session.EnableTLSClientHelloInspection(to.InspectTimeout)
+				session.InspectTLS(to.InspectTimeout)
 			} else if err := c.readClientHello(o); err != nil {
-				if !canServeAsTCPAfterSniffError(err, to) {
-					t.Reset(resetCodeForSniffError(err))
+				if !canFallBackToTCP(err, to) {
+					t.Reset(sniffResetCode(err))
 					return
 				}
 				// Policies are evaluated again if a ClientHello arrives later.
-				session.EnableTLSClientHelloInspection(to.InspectTimeout)
+				session.InspectTLS(to.InspectTimeout)
 			}
 		}
-		s.openTCPSessions.Store(session, nil)
-		defer s.openTCPSessions.Delete(session)
-		session.ProxyUntilClosed(o)
+		s.sessions.Store(session, nil)
+		defer s.sessions.Delete(session)
+		session.Serve(o)
 	default:
 		t.Reset(message.ConnectError)
 	}
 }
 
-// canServeAsTCPAfterSniffError reports whether a connection can still be served
-// after protocol detection has failed with err. If so, the connection is
-// treated as opaque TCP, which is neither HTTP nor TLS.
-func canServeAsTCPAfterSniffError(err error, to *compiled.InternalListener) bool {
+// canFallBackToTCP reports whether a connection can still be served after
+// protocol detection has failed with err. If so, the connection is treated as
+// opaque TCP, which is neither HTTP nor TLS.
+func canFallBackToTCP(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
-// resetCodeForSniffError returns the reset code for a tunnel whose inspection
-// failed with err. A client that simply closed the connection gets NO_ERROR.
-func resetCodeForSniffError(err error) message.ResetCode {
+// sniffResetCode returns the reset code for a tunnel whose inspection failed
+// with err. A client that simply closed the connection gets NO_ERROR.
+func sniffResetCode(err error) message.ResetCode {
 	if errors.Is(err, io.EOF) {
 		return message.NoError
 	}
@@ -279,7 +278,7 @@ func resetCodeForSniffError(err error) message.ResetCode {
 // in c.connInfo.
 func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	h, err := o.ReadClientHello()
-	c.connInfo.RequestedServerName, c.connInfo.UnreadableClientHello = h.ServerName,
+	c.connInfo.ServerName, c.connInfo.UnreadableHello = h.ServerName,
 		h.DetectionResult == sniff.UnreadableHello
 	return err
 }
@@ -289,22 +288,22 @@ func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 // returns the first denial, or nil if the connection is allowed. A reset of the
 // tunnel t cancels those calls.
 func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
-	info.LastAuthzDecision, info.PendingExtAuthzChecks = telemetry.Authz{}, nil
+	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(info); d != nil {
 			return d
 		}
 	}
-	checks := info.PendingExtAuthzChecks
-	if info.PendingExtAuthzChecks = nil; len(checks) == 0 {
+	checks := info.PendingChecks
+	if info.PendingChecks = nil; len(checks) == 0 {
 		return nil
 	}
-	if d := filter.RunDeferredExtAuthzChecks(t, checks); d != nil {
+	if d := filter.RunPendingChecks(t, checks); d != nil {
 		return d
 	}
 	for _, q := range checks {
-		info.PassedExtAuthzCheckKeys = append(info.PassedExtAuthzCheckKeys, q.DeduplicationKey)
+		info.PassedChecks = append(info.PassedChecks, q.DeduplicationKey)
 	}
 	return nil
 }
@@ -314,44 +313,43 @@ type resetNotifier interface {
 	OnReset(f func(*message.ResetError))
 }
 
-// noopStreamResetNotifier is a reset notifier that never fires. It is passed to
-// network filters that run again on a connection that is already serving HTTP
-// requests. The real connection cannot be passed, because its only OnReset
-// callback is in use by the HTTP codec.
-type noopStreamResetNotifier struct{}
+// nopNotifier is a reset notifier that never fires. It is passed to network
+// filters that run again on a connection that is already serving HTTP requests.
+// The real connection cannot be passed, because its only OnReset callback is in
+// use by the HTTP codec.
+type nopNotifier struct{}
 
-func (noopStreamResetNotifier) OnReset(func(*message.ResetError)) {}
+func (nopNotifier) OnReset(func(*message.ResetError)) {}
 
 func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
-			s.FailureLog.Diagnose(&diagnosis.FailedRequestInfo{
-				TelemetryRecord: newConnTelemetryRecord(&c.connInfo, time.Now()), Cause: d.Cause,
-				DetailMessage: d.Reason,
+			s.FailureLog.Diagnose(&diagnosis.Failure{
+				Record: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause,
+				Detail: d.Reason,
 			})
 		} else {
-			r := newConnTelemetryRecord(&c.connInfo, time.Now())
-			r.Authz, r.FilterChain = c.connInfo.LastAuthzDecision, chain.Name
+			r := newConnRecord(&c.connInfo, time.Now())
+			r.Authz, r.FilterChain = c.connInfo.Authz, chain.Name
 			s.FailureLog.Finish(r)
 		}
 		d.WaitCloseDelay(t)
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.connInfo.HasPassedAllNetworkFilters, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.networkFiltersAtAdmission = true, chain.NetworkPlan
+	c.connInfo.Admitted, c.httpConn.Conn = true, t
+	c.carriesHTTP, c.admittedFilters = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
-		s.serverFirstProtocolDetector.watchSilentClient(s, c, chain)
-		if c.awaitDataOrSuspend() {
+		s.serverFirstDetector.watchSilentClient(s, c, chain)
+		if c.awaitData() {
 			return
 		}
 	}
-	s.serveWithHTTPCodec(c, chain.HTTP.Codec, prefix)
+	s.serveCodec(c, chain.HTTP.Codec, prefix)
 }
 
-// serveWithHTTPCodec determines the client's HTTP version and serves its
-// requests.
-func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
+// serveCodec determines the client's HTTP version and serves its requests.
+func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
 	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
 	switch {
 	case codec == hcmv3.HttpConnectionManager_HTTP2:
@@ -365,18 +363,18 @@ func (s *Server) serveWithHTTPCodec(c *tunneledConn, codec hcmv3.HttpConnectionM
 		defer firstReadPool.Put(buf) // the codec has copied the bytes by then
 		var err error
 		isH2, prefix, err = sniffPreface(t, buf[:0])
-		c.clientSentDataOrClosed.Store(true)
+		c.clientActive.Store(true)
 		if err != nil {
 			_ = t.Close() // the client closed without a request
 			return
 		}
 	}
 	c.httpConn = exchange.DownstreamConn{
-		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, AlreadyReadBytes: prefix, IsHTTP2: isH2,
+		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, Prefix: prefix, IsHTTP2: isH2,
 		H2Options: &s.HTTP2Options,
 	}
 	err := s.HTTPProxy.ServeConn(&c.httpConn)
-	if err != nil && !errors.Is(err, exchange.ErrIdleConnReleasedGoroutine) &&
+	if err != nil && !errors.Is(err, exchange.ErrSuspended) &&
 		s.Log.Enabled(context.Background(), slog.LevelDebug) {
 		s.Log.Debug("tunneled connection closed with an error", "local", c.connInfo.LocalAddr.String(), "remote",
 			c.connInfo.RemoteAddr.String(), "error", err)
@@ -408,22 +406,22 @@ func sniffPreface(t message.TransportConn, buf []byte) (isH2 bool, read []byte, 
 	}
 }
 
-// newConnTelemetryRecord returns a telemetry record for a connection that ended
-// before any request or TCP session started.
-func newConnTelemetryRecord(in *filter.Conn, now time.Time) *telemetry.Record {
+// newConnRecord returns a telemetry record for a connection that ended before
+// any request or TCP session started.
+func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
-	in.FillTelemetryRecord(r)
+	in.FillRecord(r)
 	return r
 }
 
-// logMissingFilterChain reports a tunnel without a matching filter chain to the
-// listener's access logs and to the failure log. log may be nil.
-func logMissingFilterChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
-	r := newConnTelemetryRecord(in, time.Now())
+// logNoChain reports a tunnel without a matching filter chain to the listener's
+// access logs and to the failure log. log may be nil.
+func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
+	r := newConnRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	log.Diagnose(&diagnosis.FailedRequestInfo{
-		TelemetryRecord: r, Cause: failures.NoService, TunnelDst: in.LocalAddr, Listener: to,
+	log.Diagnose(&diagnosis.Failure{
+		Record: r, Cause: failures.NoService, TunnelDst: in.LocalAddr, Listener: to,
 	})
 	for _, l := range to.AccessLogs {
 		l.Log(r)

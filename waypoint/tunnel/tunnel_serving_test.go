@@ -24,8 +24,8 @@ func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
 		"": false, "10.0.0.1": false, "10.0.0.1:080": false, "10.0.0.1:65536": false, "cart.shop:80": false,
 		"[::ffff:10.0.0.1]:80": false, "[fe80::1%eth0]:80": false,
 	} {
-		var state filter.FilterStateMap
-		state.Set(filter.OriginalDstLocalKey, text, filter.NotSharedWithUpstream)
+		var state filter.State
+		state.Set(filter.OriginalDstLocalKey, text, filter.NotShared)
 		if got := originalDst(&state); got.IsValid() != valid || valid && got.String() != text {
 			t.Errorf("originalDst(%q) = %v, want valid = %v", text, got, valid)
 		}
@@ -72,7 +72,7 @@ type externalAuthzFilter struct {
 func (*externalAuthzFilter) Name() string { return "guard" }
 
 func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
-	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 		DeduplicationKey: "guard", CallService: func(context.Context) *filter.Denial { g.calls++; return g.denial },
 	})
 	return nil
@@ -97,7 +97,7 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			activate(open)
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
-				authzStateOfCONNECT: &exchange.TunnelAuthzState{
+				connectAuthz: &exchange.TunnelAuthzState{
 					ChainResolverForCONNECT: s.boundPorts()[0], HBONEConn: &filter.Conn{},
 				},
 			}
@@ -108,11 +108,11 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
 				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard},
-				NetworkPlan: &recheck.AccessControlFilterList{},
+				NetworkPlan: &recheck.Plan{},
 			}
-			guarded.NetworkPlan.AppendFilterThatCanDeny(recheck.FilterConfigHash{1})
+			guarded.NetworkPlan.AddGuard(recheck.ConfigHash{1})
 			activate(guarded)
-			if c.RecheckFilterChain(); guard.calls != 0 {
+			if c.RecheckChain(); guard.calls != 0 {
 				t.Error("the recheck of in-flight requests called the service")
 			}
 			want := guarded
@@ -124,9 +124,9 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 					t.Errorf("request %d: chain %p after %d calls, want %p after 1", i, got, guard.calls, want)
 				}
 			}
-			if got := slices.Contains(c.connInfo.PassedExtAuthzCheckKeys, "guard"); got != (denial == nil) {
+			if got := slices.Contains(c.connInfo.PassedChecks, "guard"); got != (denial == nil) {
 				t.Errorf(`passed checks = %q, want "guard" included = %v`,
-					c.connInfo.PassedExtAuthzCheckKeys, denial == nil)
+					c.connInfo.PassedChecks, denial == nil)
 			}
 		})
 	}

@@ -54,43 +54,42 @@ func (c *SupportLevel) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown field class %q", text)
 }
 
-// A FieldSupportRule classifies one xDS field or extension type. It is either a
-// line of fields.txt or a default for an unlisted field.
-type FieldSupportRule struct {
+// A Rule classifies one xDS field or extension type. It is either a line of
+// fields.txt or a default for an unlisted field.
+type Rule struct {
 	// Path is the message's full name, a dot and the field name. Types that
 	// exist only as a TypedStruct have the prefix "struct:".
 	Path         string
 	SupportLevel SupportLevel
 	Reason       string
-	// IsFailClosedByCompiler is true if the code that compiles the field fails
+	// CompilerFailsClosed is true if the code that compiles the field fails
 	// closed for it, possibly for less than the whole chain.
-	IsFailClosedByCompiler bool
-	// AppliesToNestedFields is true if the code that supports the field also
-	// handles all fields nested in it, so that they have no rules.
-	AppliesToNestedFields bool
-	// OverridesByFieldValue overrides the rule for specific values of the
-	// field.
-	OverridesByFieldValue map[string]*FieldSupportRule
+	CompilerFailsClosed bool
+	// Nested is true if the code that supports the field also handles all
+	// fields nested in it, so that they have no rules.
+	Nested bool
+	// Overrides overrides the rule for specific values of the field.
+	Overrides map[string]*Rule
 }
 
-// A FieldSupportTable lists which xDS fields and extension types the proxy
-// supports. It is the parsed content of fields.txt and must not be modified.
-type FieldSupportTable struct {
-	Rules map[string]*FieldSupportRule // by path
+// A Table lists which xDS fields and extension types the proxy supports. It is
+// the parsed content of fields.txt and must not be modified.
+type Table struct {
+	Rules map[string]*Rule // by path
 	// ExtensionTypeRules holds the rules that apply to an entire extension, by
 	// configuration type.
-	ExtensionTypeRules map[string]*FieldSupportRule
-	// KnownProtoMessageTypes holds the names of the messages that have a
-	// section in fields.txt.
-	KnownProtoMessageTypes map[string]bool
-	// failClosedMessageNamePrefixes lists the prefixes of message names whose
-	// unlisted fields fail closed.
-	failClosedMessageNamePrefixes []string
+	ExtensionTypeRules map[string]*Rule
+	// MessageTypes holds the names of the messages that have a section in
+	// fields.txt.
+	MessageTypes map[string]bool
+	// failClosedPrefixes lists the prefixes of message names whose unlisted
+	// fields fail closed.
+	failClosedPrefixes []string
 }
 
-// LoadFieldSupportTable returns the table of supported xDS fields. It parses
-// fields.txt on the first call.
-var LoadFieldSupportTable = sync.OnceValue(func() *FieldSupportTable {
+// Load returns the table of supported xDS fields. It parses fields.txt on the
+// first call.
+var Load = sync.OnceValue(func() *Table {
 	t, err := parseFieldSupportTable(embeddedFieldsTxt)
 	if err != nil {
 		panic(err) // the file is embedded and tested
@@ -100,7 +99,7 @@ var LoadFieldSupportTable = sync.OnceValue(func() *FieldSupportTable {
 
 // RuleForField returns the rule for the field fd, or a default rule if it is
 // unlisted.
-func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *FieldSupportRule {
+func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 	// Do not use fd.FullName, because for an extension field it does not
 	// include the message.
 	message := fd.ContainingMessage().FullName()
@@ -119,11 +118,11 @@ func (t *FieldSupportTable) RuleForField(fd protoreflect.FieldDescriptor) *Field
 //	secure | prefix
 //	whole | message | class | reason
 //
-// See [FieldSupportRule.Path] for how the rules are keyed.
-func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
-	t := &FieldSupportTable{
-		Rules: map[string]*FieldSupportRule{}, ExtensionTypeRules: map[string]*FieldSupportRule{},
-		KnownProtoMessageTypes: map[string]bool{},
+// See [Rule.Path] for how the rules are keyed.
+func parseFieldSupportTable(text string) (*Table, error) {
+	t := &Table{
+		Rules: map[string]*Rule{}, ExtensionTypeRules: map[string]*Rule{},
+		MessageTypes: map[string]bool{},
 	}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
@@ -131,12 +130,12 @@ func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 		switch line = strings.TrimSpace(line); {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
-			if message = strings.Trim(line, "[]"); t.KnownProtoMessageTypes[message] {
+			if message = strings.Trim(line, "[]"); t.MessageTypes[message] {
 				err = fmt.Errorf("duplicate section [%s]", message)
 			}
-			t.KnownProtoMessageTypes[message] = true
+			t.MessageTypes[message] = true
 		case strings.HasPrefix(line, "secure |"):
-			t.failClosedMessageNamePrefixes = append(t.failClosedMessageNamePrefixes,
+			t.failClosedPrefixes = append(t.failClosedPrefixes,
 				strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
@@ -153,24 +152,24 @@ func parseFieldSupportTable(text string) (*FieldSupportTable, error) {
 // parseRule parses one line of fields.txt, which has three columns separated by
 // "|": the fields, their support class, and a location or reason. The Path of
 // the result is the first column, unparsed.
-func parseRule(line string) (FieldSupportRule, error) {
+func parseRule(line string) (Rule, error) {
 	cols := strings.SplitN(line, "|", 3)
 	if len(cols) != 3 || cols[2] == "" {
-		return FieldSupportRule{}, errors.New("invalid line: expected field | class | location or reason")
+		return Rule{}, errors.New("invalid line: expected field | class | location or reason")
 	}
 	name := strings.TrimSpace(cols[1])
 	class := slices.Index(classNames[:], name)
 	if class < 0 {
-		return FieldSupportRule{}, fmt.Errorf("unknown class %q", name)
+		return Rule{}, fmt.Errorf("unknown class %q", name)
 	}
-	return FieldSupportRule{
+	return Rule{
 		Path: strings.TrimSpace(cols[0]), SupportLevel: SupportLevel(class), Reason: strings.TrimSpace(cols[2]),
 	}, nil
 }
 
 // addTypeRule adds a line of fields.txt that starts with the keyword "whole".
 // Such a line sets the support class of an entire extension type.
-func (t *FieldSupportTable) addTypeRule(line string) error {
+func (t *Table) addTypeRule(line string) error {
 	r, err := parseRule(line)
 	if err != nil {
 		return err
@@ -179,23 +178,23 @@ func (t *FieldSupportTable) addTypeRule(line string) error {
 		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
 	// The chain compiler fails closed for an unimplemented filter.
-	r.IsFailClosedByCompiler = true
+	r.CompilerFailsClosed = true
 	t.ExtensionTypeRules[r.Path] = &r
 	return nil
 }
 
 // addFieldRules adds a line that classifies one or more fields of the given
 // message.
-func (t *FieldSupportTable) addFieldRules(message, line string) error {
+func (t *Table) addFieldRules(message, line string) error {
 	all, err := parseRule(line)
 	if err != nil {
 		return err
 	}
 	switch all.SupportLevel {
 	case FailClosed:
-		all.Reason, all.IsFailClosedByCompiler = strings.CutPrefix(all.Reason, "route: ")
+		all.Reason, all.CompilerFailsClosed = strings.CutPrefix(all.Reason, "route: ")
 	case Supported:
-		all.Reason, all.AppliesToNestedFields = strings.CutSuffix(all.Reason, ": whole")
+		all.Reason, all.Nested = strings.CutSuffix(all.Reason, ": whole")
 	}
 	for field := range strings.SplitSeq(all.Path, ",") {
 		r := all
@@ -207,7 +206,7 @@ func (t *FieldSupportTable) addFieldRules(message, line string) error {
 	return nil
 }
 
-func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
+func (t *Table) addFieldRule(r *Rule) error {
 	path, value, has := strings.Cut(r.Path, " = ")
 	if !has {
 		if t.Rules[r.Path] != nil {
@@ -220,10 +219,10 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 	if all == nil {
 		return fmt.Errorf("%s: a field's default line must come before its lines for specific values", path)
 	}
-	if all.OverridesByFieldValue == nil {
-		all.OverridesByFieldValue = map[string]*FieldSupportRule{}
+	if all.Overrides == nil {
+		all.Overrides = map[string]*Rule{}
 	}
-	all.OverridesByFieldValue[value] = r
+	all.Overrides[value] = r
 	return nil
 }
 
@@ -232,14 +231,14 @@ func (t *FieldSupportTable) addFieldRule(r *FieldSupportRule) error {
 // contains the field, and path is the field's full name. If that type is
 // security sensitive, the rule is to fail closed. Otherwise the rule is to
 // ignore the field and report it.
-func (t *FieldSupportTable) RuleForUnknownField(message protoreflect.FullName, path string) *FieldSupportRule {
-	for _, p := range t.failClosedMessageNamePrefixes {
+func (t *Table) RuleForUnknownField(message protoreflect.FullName, path string) *Rule {
+	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {
-			return &FieldSupportRule{
+			return &Rule{
 				Path: path, SupportLevel: FailClosed,
 				Reason: "this field is not supported, and ignoring it could affect security",
 			}
 		}
 	}
-	return &FieldSupportRule{Path: path, SupportLevel: IgnoredAndReported, Reason: "this field is not supported"}
+	return &Rule{Path: path, SupportLevel: IgnoredAndReported, Reason: "this field is not supported"}
 }

@@ -49,11 +49,11 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 	return p.GetNumerator(), 100
 }
 
-// ConvertRepeatedField converts each element of a repeated xDS field with the
-// given function and returns the results. It stops at the first error, and
-// wraps it with errFormat, which receives the element's index and the error, as
-// in "rules[%d]: %w".
-func ConvertRepeatedField[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
+// Map converts each element of a repeated xDS field with the given function and
+// returns the results. It stops at the first error, and wraps it with
+// errFormat, which receives the element's index and the error, as in
+// "rules[%d]: %w".
+func Map[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := slices.Grow([]C(nil), len(list))
 	for i, m := range list {
 		c, err := compile(m)

@@ -74,7 +74,7 @@ func AuthorizeRequest(chain authz.Chain, requests ...*authz.Request) Decision {
 		}
 		if v.Custom != nil {
 			return Decision{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
-				"providers", reasontext.PolicyRuleDisplayName(v.Custom.Policy, v.Custom.Source))}
+				"providers", reasontext.RuleName(v.Custom.Policy, v.Custom.Source))}
 		}
 	}
 	return decideDryRun(chain, requests)

@@ -15,11 +15,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// A policyValuesByAttribute lists the AuthorizationPolicy values from which
-// istiod could have generated one RBAC matcher. It maps an attribute name, such
-// as source.principal, to the value as written in a policy. There are several
+// A attributeValues lists the AuthorizationPolicy values from which istiod
+// could have generated one RBAC matcher. It maps an attribute name, such as
+// source.principal, to the value as written in a policy. There are several
 // entries if istiod generates the same matcher for different attributes.
-type policyValuesByAttribute map[string]string
+type attributeValues map[string]string
 
 // These constants are attribute names and other fixed strings that are needed
 // to recover policies from istiod's RBAC output. The names "hosts", "methods"
@@ -69,26 +69,26 @@ func formatCIDR(c *corev3.CidrRange) (string, bool) {
 	return a.String(), true
 }
 
-func newSingleEntryMapOrNil(key, value string, ok bool) policyValuesByAttribute {
+func singleEntry(key, value string, ok bool) attributeValues {
 	if !ok {
 		return nil
 	}
-	return policyValuesByAttribute{key: value}
+	return attributeValues{key: value}
 }
 
-func policyValuesFromPermission(p *rbacv3.Permission) policyValuesByAttribute {
+func policyValuesFromPermission(p *rbacv3.Permission) attributeValues {
 	switch r := p.GetRule().(type) {
 	case *rbacv3.Permission_Header:
 		value, ok := headerMatcherPattern(r.Header)
 		switch r.Header.GetName() {
 		case ":authority":
-			return newSingleEntryMapOrNil(hostsFieldKey, value, ok)
+			return singleEntry(hostsFieldKey, value, ok)
 		case ":method":
-			return newSingleEntryMapOrNil(methodsFieldKey, value, ok)
+			return singleEntry(methodsFieldKey, value, ok)
 		}
 	case *rbacv3.Permission_UrlPath:
 		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
-		return newSingleEntryMapOrNil(pathsFieldKey, value, ok)
+		return singleEntry(pathsFieldKey, value, ok)
 	case *rbacv3.Permission_UriTemplate:
 		var t uritemplatev3.UriTemplateMatchConfig
 		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
@@ -100,19 +100,19 @@ func policyValuesFromPermission(p *rbacv3.Permission) policyValuesByAttribute {
 				parts[i] = "{" + part + "}"
 			}
 		}
-		return policyValuesByAttribute{pathsFieldKey: strings.Join(parts, "/")}
+		return attributeValues{pathsFieldKey: strings.Join(parts, "/")}
 	case *rbacv3.Permission_DestinationPort:
-		return policyValuesByAttribute{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
+		return attributeValues{portConditionKey: strconv.Itoa(int(r.DestinationPort))}
 	case *rbacv3.Permission_DestinationIp:
 		value, ok := formatCIDR(r.DestinationIp)
-		return newSingleEntryMapOrNil("destination.ip", value, ok)
+		return singleEntry("destination.ip", value, ok)
 	case *rbacv3.Permission_RequestedServerName:
 		value, ok := stringMatcherPattern(r.RequestedServerName)
-		return newSingleEntryMapOrNil("connection.sni", value, ok)
+		return singleEntry("connection.sni", value, ok)
 	case *rbacv3.Permission_Metadata:
 		if path := metadataPath(r.Metadata); len(path) == 1 && !r.Metadata.GetInvert() {
 			value, ok := metadataValuePattern(r.Metadata.GetValue())
-			return newSingleEntryMapOrNil("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
+			return singleEntry("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
 		}
 	}
 	return nil
@@ -145,35 +145,35 @@ var (
 	escapedCharPattern     = lazyregexp.New(`\\(.)`)
 )
 
-func policyValuesFromPrincipal(p *rbacv3.Principal) policyValuesByAttribute {
+func policyValuesFromPrincipal(p *rbacv3.Principal) attributeValues {
 	switch id := p.GetIdentifier().(type) {
 	case *rbacv3.Principal_FilterState:
 		if id.FilterState.GetKey() == authz.PeerPrincipal {
-			return policyValuesFromIdentityMatcher(id.FilterState.GetStringMatch())
+			return identityValues(id.FilterState.GetStringMatch())
 		}
 	case *rbacv3.Principal_DirectRemoteIp:
 		value, ok := formatCIDR(id.DirectRemoteIp)
-		return newSingleEntryMapOrNil("source.ip", value, ok)
+		return singleEntry("source.ip", value, ok)
 	case *rbacv3.Principal_RemoteIp:
 		value, ok := formatCIDR(id.RemoteIp)
-		return newSingleEntryMapOrNil("remote.ip", value, ok)
+		return singleEntry("remote.ip", value, ok)
 	case *rbacv3.Principal_Header:
 		value, ok := headerMatcherPattern(id.Header)
-		return newSingleEntryMapOrNil("request.headers["+id.Header.GetName()+"]", value, ok)
+		return singleEntry("request.headers["+id.Header.GetName()+"]", value, ok)
 	case *rbacv3.Principal_AndIds:
 		return requestPrincipalValues(id.AndIds.GetIds())
 	}
 	return nil
 }
 
-// policyValuesFromIdentityMatcher converts an Envoy string matcher for a client
-// identity back to the AuthorizationPolicy value that produced it. The value
-// may be a principal, a namespace, a service account or a trust domain.
+// identityValues converts an Envoy string matcher for a client identity back to
+// the AuthorizationPolicy value that produced it. The value may be a principal,
+// a namespace, a service account or a trust domain.
 //
 // Only some istiod versions escape names in regular expressions, so the
 // function simply removes any escaping. The recovered policy is later
 // recompiled to confirm that it is correct.
-func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByAttribute {
+func identityValues(m *matcherv3.StringMatcher) attributeValues {
 	plain := func(s string) string {
 		return escapedCharPattern().ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
 	}
@@ -181,28 +181,28 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByA
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
 		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
-		return newSingleEntryMapOrNil("source.principal", value, ok)
+		return singleEntry("source.principal", value, ok)
 	case *matcherv3.StringMatcher_Prefix:
 		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
-		out := newSingleEntryMapOrNil("source.principal", value+"*", ok && value != "")
+		out := singleEntry("source.principal", value+"*", ok && value != "")
 		switch domain, end := strings.CutSuffix(value, "/"); {
 		case ok && value == "":
-			return policyValuesByAttribute{"source.trustDomain": "*"}
+			return attributeValues{"source.trustDomain": "*"}
 		case ok && end && !strings.Contains(domain, "/"):
 			out["source.trustDomain"] = domain
 		}
 		return out
 	case *matcherv3.StringMatcher_SafeRegex:
 		if expr == ".+" {
-			return policyValuesByAttribute{"source.principal": "*"}
+			return attributeValues{"source.principal": "*"}
 		}
 		if f := serviceAccountPattern().FindStringSubmatch(expr); f != nil {
-			return policyValuesByAttribute{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
+			return attributeValues{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
 		}
 		if f := namespacePattern().FindStringSubmatch(expr); f != nil {
-			return policyValuesByAttribute{"source.namespace": plain(f[1])}
+			return attributeValues{"source.namespace": plain(f[1])}
 		}
-		out := policyValuesByAttribute{}
+		out := attributeValues{}
 		if f := trustDomainPattern().FindStringSubmatch(expr); f != nil {
 			out["source.trustDomain"] = escapedCharPattern().ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"),
 				"$1")
@@ -217,7 +217,7 @@ func policyValuesFromIdentityMatcher(m *matcherv3.StringMatcher) policyValuesByA
 
 // requestPrincipalValues decodes a request principal from its issuer and
 // subject matchers.
-func requestPrincipalValues(ids []*rbacv3.Principal) policyValuesByAttribute {
+func requestPrincipalValues(ids []*rbacv3.Principal) attributeValues {
 	if len(ids) != 2 {
 		return nil
 	}
@@ -236,13 +236,13 @@ func requestPrincipalValues(ids []*rbacv3.Principal) policyValuesByAttribute {
 	const key = "request.auth.principal"
 	switch {
 	case iss == "*" && sub == "*":
-		return policyValuesByAttribute{key: "*"}
+		return attributeValues{key: "*"}
 	case iss == "*" && strings.HasPrefix(sub, "*"):
-		return policyValuesByAttribute{key: sub}
+		return attributeValues{key: sub}
 	case sub == "*" && strings.HasSuffix(iss, "*"):
-		return policyValuesByAttribute{key: iss}
+		return attributeValues{key: iss}
 	}
-	return policyValuesByAttribute{key: iss + "/" + sub}
+	return attributeValues{key: iss + "/" + sub}
 }
 
 // policyValuesFromClaimMatcher decodes a condition on a JWT claim, for which

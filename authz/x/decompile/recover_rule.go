@@ -14,22 +14,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A decompiledCondition is one condition decoded from an Envoy RBAC policy,
-// such as "the path is /a or /b". If negated is set, the request must match
-// none of the values.
+// A condition is one condition decoded from an Envoy RBAC policy, such as "the
+// path is /a or /b". If negated is set, the request must match none of the
+// values.
 //
 // Different AuthorizationPolicy attributes can compile to the same RBAC
 // matcher, so the original attribute may be uncertain. The map has one entry
 // for each candidate attribute, with the values as they would be written for
 // it.
-type decompiledCondition struct {
-	valuesByCandidatePolicyField map[string][]string
-	negated                      bool
+type condition struct {
+	candidates map[string][]string
+	negated    bool
 }
 
-func (i *decompiledCondition) equal(j *decompiledCondition) bool {
-	return i.negated == j.negated &&
-		maps.EqualFunc(i.valuesByCandidatePolicyField, j.valuesByCandidatePolicyField, slices.Equal)
+func (i *condition) equal(j *condition) bool {
+	return i.negated == j.negated && maps.EqualFunc(i.candidates, j.candidates, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
@@ -46,12 +45,12 @@ var (
 // decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
 // caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]decompiledCondition
+	var tos, froms [][]condition
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var matcherValues []decompiledCondition
+		var matcherValues []condition
 		for j, part := range permission.GetAndRules().GetRules() {
 			it, any, err := parsePermission(part)
 			if err != nil {
@@ -67,7 +66,7 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var matcherValues []decompiledCondition
+		var matcherValues []condition
 		for j, part := range principal.GetAndIds().GetIds() {
 			it, any, err := parsePrincipal(part)
 			if err != nil {
@@ -100,10 +99,10 @@ func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func parsePermission(p *rbacv3.Permission) (decompiledCondition, bool, error) {
+func parsePermission(p *rbacv3.Permission) (condition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return decompiledCondition{}, true, nil
+		return condition{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -112,7 +111,7 @@ func parsePermission(p *rbacv3.Permission) (decompiledCondition, bool, error) {
 	if or := p.GetOrRules(); or != nil {
 		rules = or.GetRules()
 	}
-	var matcherValues []policyValuesByAttribute
+	var matcherValues []attributeValues
 	for _, part := range rules {
 		// An experimental.envoy.filters key.
 		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 {
@@ -121,7 +120,7 @@ func parsePermission(p *rbacv3.Permission) (decompiledCondition, bool, error) {
 			for _, v := range many.GetValueMatchers() {
 				value, ok := metadataValuePattern(v)
 				matcherValues = append(matcherValues,
-					newSingleEntryMapOrNil("experimental."+m.GetFilter()+"["+path[0]+"]", value,
+					singleEntry("experimental."+m.GetFilter()+"["+path[0]+"]", value,
 						ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
@@ -131,10 +130,10 @@ func parsePermission(p *rbacv3.Permission) (decompiledCondition, bool, error) {
 	return mergeValuesIntoConstraint(matcherValues, not)
 }
 
-func parsePrincipal(p *rbacv3.Principal) (decompiledCondition, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (condition, bool, error) {
 	not := false
 	if p.GetAny() {
-		return decompiledCondition{}, true, nil
+		return condition{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
@@ -152,10 +151,10 @@ func parsePrincipal(p *rbacv3.Principal) (decompiledCondition, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := policyValuesFromClaimMatcher(ids[0].GetMetadata()); key != "" {
-			return decompiledCondition{map[string][]string{key: list}, not}, false, nil
+			return condition{map[string][]string{key: list}, not}, false, nil
 		}
 	}
-	var matcherValues []policyValuesByAttribute
+	var matcherValues []attributeValues
 	for _, part := range ids {
 		matcherValues = append(matcherValues, policyValuesFromPrincipal(part))
 	}
@@ -169,11 +168,11 @@ func parsePrincipal(p *rbacv3.Principal) (decompiledCondition, bool, error) {
 // Set not if m is wrapped in a "not" rule. For actions other than ALLOW, istiod
 // adds such a wrapper and also sets invert_match on m. The two negations cancel
 // out.
-func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (decompiledCondition, error) {
-	var matcherValues []policyValuesByAttribute
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (condition, error) {
+	var matcherValues []attributeValues
 	for _, r := range m.GetRanges() {
 		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		matcherValues = append(matcherValues, newSingleEntryMapOrNil("source.ip", value, ok))
+		matcherValues = append(matcherValues, singleEntry("source.ip", value, ok))
 	}
 	it, _, err := mergeValuesIntoConstraint(matcherValues, not != m.GetInvertMatch())
 	return it, err
@@ -186,10 +185,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (decompiledConditio
 // AuthorizationPolicy attributes that could have produced the operand, with
 // their values. The result keeps the attributes that all operands have in
 // common. It is an error if there are none.
-func mergeValuesIntoConstraint(
-	matcherValues []policyValuesByAttribute, not bool,
-) (decompiledCondition, bool, error) {
-	out := decompiledCondition{map[string][]string{}, not}
+func mergeValuesIntoConstraint(matcherValues []attributeValues, not bool) (condition, bool, error) {
+	out := condition{map[string][]string{}, not}
 	if len(matcherValues) > 0 {
 		for key := range matcherValues[0] {
 			var list []string
@@ -199,11 +196,11 @@ func mergeValuesIntoConstraint(
 				}
 			}
 			if len(list) == len(matcherValues) {
-				out.valuesByCandidatePolicyField[key] = list
+				out.candidates[key] = list
 			}
 		}
 	}
-	if len(out.valuesByCandidatePolicyField) == 0 {
+	if len(out.candidates) == 0 {
 		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
@@ -220,8 +217,8 @@ func mergeValuesIntoConstraint(
 // possible as conditions, provided that the others are in the order of
 // fieldKeys.
 func splitFieldsAndConditions(
-	alternatives [][]decompiledCondition, fieldKeys []string,
-) (fields []map[string]decompiledCondition, when []decompiledCondition, err error) {
+	alternatives [][]condition, fieldKeys []string,
+) (fields []map[string]condition, when []condition, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -234,15 +231,15 @@ func splitFieldsAndConditions(
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]decompiledCondition{}, true
+		fields, ok := []map[string]condition{}, true
 		for _, a := range alternatives {
-			f, fits := mapRBACConditionsToPolicyFields(a[:len(a)-n], fieldKeys)
+			f, fits := assignFields(a[:len(a)-n], fieldKeys)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
 			fields = append(fields, f)
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i decompiledCondition) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i condition) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -253,22 +250,19 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// mapRBACConditionsToPolicyFields determines which AuthorizationPolicy field
-// produced each of the decoded RBAC constraints in items. It relies on istiod
-// always emitting fields in the order of fieldKeys, and returns false if items
-// is not in that order.
+// assignFields determines which AuthorizationPolicy field produced each of the
+// decoded RBAC constraints in items. It relies on istiod always emitting fields
+// in the order of fieldKeys, and returns false if items is not in that order.
 //
 // The result is keyed by the elements of fieldKeys. The key of a negated field,
 // such as notPaths, has the prefix "not ".
-func mapRBACConditionsToPolicyFields(
-	items []decompiledCondition, fieldKeys []string,
-) (map[string]decompiledCondition, bool) {
-	out, at := map[string]decompiledCondition{}, 0
+func assignFields(items []condition, fieldKeys []string) (map[string]condition, bool) {
+	out, at := map[string]condition{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(fieldKeys) && !found; at++ {
 			slot := fieldKeys[at/2]
-			if _, ok := it.valuesByCandidatePolicyField[slot]; ok && it.negated == (at%2 == 1) {
+			if _, ok := it.candidates[slot]; ok && it.negated == (at%2 == 1) {
 				if it.negated {
 					slot = "not " + slot
 				}
@@ -285,8 +279,8 @@ func mapRBACConditionsToPolicyFields(
 // conditionKey returns the key, such as source.principal, with which the given
 // constraint can be written as a "when" condition. It returns "" if there is
 // none.
-func conditionKey(it *decompiledCondition) string {
-	for _, key := range slices.Sorted(maps.Keys(it.valuesByCandidatePolicyField)) {
+func conditionKey(it *condition) string {
+	for _, key := range slices.Sorted(maps.Keys(it.candidates)) {
 		if key != hostsFieldKey && key != methodsFieldKey && key != pathsFieldKey {
 			return key
 		}
@@ -297,22 +291,22 @@ func conditionKey(it *decompiledCondition) string {
 // appendCondition appends the given constraint to list as a "when" condition. A
 // negated constraint becomes the notValues of the previous condition if that
 // condition has the same key and no notValues yet.
-func appendCondition(list []*securityv1beta1.Condition, it *decompiledCondition) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *condition) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
-		list[n-1].NotValues = it.valuesByCandidatePolicyField[key]
+		list[n-1].NotValues = it.candidates[key]
 		return list
 	}
-	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByCandidatePolicyField[key]}
+	c := &securityv1beta1.Condition{Key: key, Values: it.candidates[key]}
 	if it.negated {
 		c.Values, c.NotValues = nil, c.Values
 	}
 	return append(list, c)
 }
 
-func buildOperation(f map[string]decompiledCondition) *securityv1beta1.Operation {
-	get := func(slot string) []string { return f[slot].valuesByCandidatePolicyField[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByCandidatePolicyField[slot] }
+func buildOperation(f map[string]condition) *securityv1beta1.Operation {
+	get := func(slot string) []string { return f[slot].candidates[slot] }
+	not := func(slot string) []string { return f["not "+slot].candidates[slot] }
 	return &securityv1beta1.Operation{
 		Hosts: get(hostsFieldKey), NotHosts: not(hostsFieldKey), Methods: get(methodsFieldKey),
 		NotMethods: not(methodsFieldKey),
@@ -321,9 +315,9 @@ func buildOperation(f map[string]decompiledCondition) *securityv1beta1.Operation
 	}
 }
 
-func buildSource(f map[string]decompiledCondition) *securityv1beta1.Source {
-	get := func(slot string) []string { return f[slot].valuesByCandidatePolicyField[slot] }
-	not := func(slot string) []string { return f["not "+slot].valuesByCandidatePolicyField[slot] }
+func buildSource(f map[string]condition) *securityv1beta1.Source {
+	get := func(slot string) []string { return f[slot].candidates[slot] }
+	not := func(slot string) []string { return f["not "+slot].candidates[slot] }
 	return &securityv1beta1.Source{
 		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
 		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),

@@ -11,9 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A RequestAttribute is an attribute that a [AttributeConstraint] can restrict.
-// Kind is the type of attribute. Name distinguishes attributes of the same
-// kind, such as different headers.
+// A RequestAttribute is an attribute that a [Constraint] can restrict. Kind is
+// the type of attribute. Name distinguishes attributes of the same kind, such
+// as different headers.
 type RequestAttribute struct {
 	Kind AttributeKind
 	// Name is the header name in lower case, the claim name (a][b for a nested
@@ -56,59 +56,59 @@ func (d RequestAttribute) String() string {
 // sourceFields and operationFields list the positive and negative fields of a
 // rule's source and operation.
 var (
-	sourceFields = []policyFieldWithNotForm{
+	sourceFields = []fieldPair{
 		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
 		{"namespaces", "notNamespaces", Source}, {"serviceAccounts", "notServiceAccounts", Source},
 		{"trustDomains", "notTrustDomains", Source}, {"ipBlocks", "notIpBlocks", SourceIP},
 		{"remoteIpBlocks", "notRemoteIpBlocks", RemoteIP},
 	}
-	operationFields = []policyFieldWithNotForm{
+	operationFields = []fieldPair{
 		{"hosts", "notHosts", Host}, {"methods", "notMethods", Method}, {"paths", "notPaths", Path},
 		{"ports", "notPorts", Port},
 	}
 )
 
-type policyFieldWithNotForm struct {
+type fieldPair struct {
 	name, negatedName string
 	testedAttribute   AttributeKind
 }
 
 // ExtractSourceConstraints returns the constraints of the rule source s.
 // fieldPath is the path of s in the policy.
-func ExtractSourceConstraints(fieldPath string, s *securityv1beta1.Source) []AttributeConstraint {
+func ExtractSourceConstraints(fieldPath string, s *securityv1beta1.Source) []Constraint {
 	return fieldConstraints(fieldPath, s.ProtoReflect(), sourceFields)
 }
 
 // ExtractOperationConstraints returns the constraints of the rule operation o.
 // fieldPath is the path of o in the policy.
-func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation) []AttributeConstraint {
+func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation) []Constraint {
 	return fieldConstraints(fieldPath, o.ProtoReflect(), operationFields)
 }
 
-// ConstraintsOfWhenConditions returns one constraint for each of a rule's
-// "when" conditions. fieldPath is the path of the rule in the policy.
-func ConstraintsOfWhenConditions(fieldPath string, when []*securityv1beta1.Condition) []AttributeConstraint {
-	var out []AttributeConstraint
+// WhenConstraints returns one constraint for each of a rule's "when"
+// conditions. fieldPath is the path of the rule in the policy.
+func WhenConstraints(fieldPath string, when []*securityv1beta1.Condition) []Constraint {
+	var out []Constraint
 	for i, c := range when {
 		d := AttributeForConditionKey(c.GetKey())
-		out = append(out, AttributeConstraint{
-			FieldOrConditionName: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
-			NotValues:          c.GetNotValues(),
-			FieldPath:          fmt.Sprintf("%s.when[%d].values", fieldPath, i),
-			NotValuesFieldPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
+		out = append(out, Constraint{
+			Name: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
+			NotValues:     c.GetNotValues(),
+			FieldPath:     fmt.Sprintf("%s.when[%d].values", fieldPath, i),
+			NotValuesPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
 		})
 	}
 	return out
 }
 
-func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []policyFieldWithNotForm) []AttributeConstraint {
-	var out []AttributeConstraint
+func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []fieldPair) []Constraint {
+	var out []Constraint
 	for _, p := range pairs {
-		t := AttributeConstraint{
-			FieldOrConditionName: p.name, Attribute: RequestAttribute{Kind: p.testedAttribute},
-			FieldPath:          fieldPath + "." + p.name,
-			NotValuesFieldPath: fieldPath + "." + p.negatedName,
-			Values:             stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
+		t := Constraint{
+			Name: p.name, Attribute: RequestAttribute{Kind: p.testedAttribute},
+			FieldPath:     fieldPath + "." + p.name,
+			NotValuesPath: fieldPath + "." + p.negatedName,
+			Values:        stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
 		}
 		t.HTTPOnly = t.Attribute.IsHTTPOnly()
 		if len(t.Values)+len(t.NotValues) > 0 {
@@ -184,36 +184,36 @@ func AttributeForConditionKey(key string) RequestAttribute {
 // CompileConstraints returns a matcher for requests that satisfy all of the
 // given constraints. The constraints are interpreted as in an ALLOW policy in
 // namespace.
-func CompileConstraints(tests []AttributeConstraint, namespace string, t istio.Target) (Matcher, error) {
+func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (Matcher, error) {
 	rule := &securityv1beta1.Rule{}
 	source, operation := &securityv1beta1.Source{}, &securityv1beta1.Operation{}
 	for _, test := range tests {
-		if p, ok := policyFieldOfConstraint(sourceFields, test); ok {
+		if p, ok := constraintField(sourceFields, test); ok {
 			rule.From = []*securityv1beta1.Rule_From{{Source: source}}
-			setValuesAndNotValues(source.ProtoReflect(), p, test)
-		} else if p, ok := policyFieldOfConstraint(operationFields, test); ok {
+			setValues(source.ProtoReflect(), p, test)
+		} else if p, ok := constraintField(operationFields, test); ok {
 			rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}
-			setValuesAndNotValues(operation.ProtoReflect(), p, test)
+			setValues(operation.ProtoReflect(), p, test)
 		} else {
 			rule.When = append(rule.When,
 				&securityv1beta1.Condition{
-					Key: test.FieldOrConditionName, Values: test.Values, NotValues: test.NotValues,
+					Key: test.Name, Values: test.Values, NotValues: test.NotValues,
 				})
 		}
 	}
 	return compileRule(namespace, rule, securityv1beta1.AuthorizationPolicy_ALLOW, t)
 }
 
-func policyFieldOfConstraint(pairs []policyFieldWithNotForm, t AttributeConstraint) (policyFieldWithNotForm, bool) {
+func constraintField(pairs []fieldPair, t Constraint) (fieldPair, bool) {
 	for _, p := range pairs {
-		if p.name == t.FieldOrConditionName {
+		if p.name == t.Name {
 			return p, true
 		}
 	}
-	return policyFieldWithNotForm{}, false
+	return fieldPair{}, false
 }
 
-func setValuesAndNotValues(m protoreflect.Message, p policyFieldWithNotForm, t AttributeConstraint) {
+func setValues(m protoreflect.Message, p fieldPair, t Constraint) {
 	for field, values := range map[string][]string{p.name: t.Values, p.negatedName: t.NotValues} {
 		if len(values) == 0 {
 			continue

@@ -2,7 +2,7 @@
 // normal form. A rule matches a request if any of its from entries, any of its
 // to entries and all of its conditions match. Each pair of a from and a to
 // entry therefore forms a [ExpandedRule], which matches if all of its
-// [AttributeConstraint] values are satisfied.
+// [Constraint] values are satisfied.
 //
 //	for _, a := range dnf.ExpandRules(policies) {
 //		fmt.Println(a.Location(), a.Constraints)
@@ -38,26 +38,25 @@ type ExpandedRule struct {
 	// FromIndex and ToIndex are the indexes of the rule's from and to entries,
 	// or -1 if the rule has no such entries.
 	FromIndex, ToIndex int
-	Constraints        []AttributeConstraint
+	Constraints        []Constraint
 
 	policy    *istio.Policy
 	ruleProto *securityv1beta1.Rule // reduced to this alternative
 }
 
-// An AttributeConstraint restricts one attribute of a request. The attribute
-// must match one of Values, unless Values is empty, and must match none of
-// NotValues.
-type AttributeConstraint struct {
-	// FieldOrConditionName is the name used in the AuthorizationPolicy API:
-	// either the positive form of a source or operation field, such as
-	// "principals", or the key of a condition.
-	FieldOrConditionName string
+// An Constraint restricts one attribute of a request. The attribute must match
+// one of Values, unless Values is empty, and must match none of NotValues.
+type Constraint struct {
+	// Name is the name used in the AuthorizationPolicy API: either the positive
+	// form of a source or operation field, such as "principals", or the key of
+	// a condition.
+	Name string
 	// Attribute is the request attribute that the constraint restricts.
 	Attribute RequestAttribute
-	// FieldPath and NotValuesFieldPath are the paths of Values and NotValues in
-	// the policy, such as spec.rules[0].from[0].source.principals.
-	FieldPath, NotValuesFieldPath string
-	Values, NotValues             []string
+	// FieldPath and NotValuesPath are the paths of Values and NotValues in the
+	// policy, such as spec.rules[0].from[0].source.principals.
+	FieldPath, NotValuesPath string
+	Values, NotValues        []string
 	// HTTPOnly is true if TCP connections do not have the attribute.
 	HTTPOnly bool
 }
@@ -88,7 +87,7 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 							ExtractOperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
 					}
-					a.Constraints = append(a.Constraints, ConstraintsOfWhenConditions(at, rule.GetWhen())...)
+					a.Constraints = append(a.Constraints, WhenConstraints(at, rule.GetWhen())...)
 					out = append(out, a)
 				}
 			}
@@ -146,7 +145,7 @@ func (a *ExpandedRule) DeduplicationKey() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
 	for _, t := range a.Constraints {
-		fmt.Fprintf(&b, "\x00%s %q not %q", t.FieldOrConditionName, t.Values, t.NotValues)
+		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.NotValues)
 	}
 	return b.String()
 }

@@ -99,10 +99,10 @@ func Forward(q *query.Query, rules []JWTRuleSettings, claims map[string]any) {
 	q.Claims = nil
 }
 
-// FindHeaderThatLooksLikeJWT returns the name of the first header of q that
-// appears to contain a JWT, or "" if there is none. It is used to detect a
-// token in a header that no rule reads.
-func FindHeaderThatLooksLikeJWT(q *query.Query) string {
+// FindTokenHeader returns the name of the first header of q that appears to
+// contain a JWT, or "" if there is none. It is used to detect a token in a
+// header that no rule reads.
+func FindTokenHeader(q *query.Query) string {
 	for _, h := range q.Headers {
 		words := strings.Fields(h.Value)
 		if len(words) > 0 && looksLikeToken(words[len(words)-1]) {

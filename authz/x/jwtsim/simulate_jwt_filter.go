@@ -141,7 +141,7 @@ func Authenticate(t *Token, rules []JWTRuleSettings, now time.Time) (claims map[
 		return nil, 401, "the token is not valid before " + unixTime(when).UTC().Format(time.RFC3339)
 	}
 	for i := range rules {
-		if r := &rules[i]; r.TokenRequired && (r.missesToken || !r.acceptsIssuerAndAudience(claims)) {
+		if r := &rules[i]; r.TokenRequired && (r.missesToken || !r.accepts(claims)) {
 			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.DisplayName,
 				r.describeToken(), FormatClaim(claims["iss"]))
 		}
@@ -198,7 +198,7 @@ type JWTRuleSettings struct {
 	missesToken          bool // the token is not in tokenLocations
 }
 
-func (r *JWTRuleSettings) acceptsIssuerAndAudience(claims map[string]any) bool {
+func (r *JWTRuleSettings) accepts(claims map[string]any) bool {
 	return (r.Issuer == "" || r.Issuer == claims["iss"]) && r.acceptsAudience(claims["aud"])
 }
 
@@ -257,7 +257,7 @@ func VerifiesTokens(set *manifest.Set, rules []JWTRuleSettings) bool {
 func RuleFor(rules []JWTRuleSettings, claims map[string]any) (JWTRuleSettings, bool) {
 	for _, handles := range []func(JWTRuleSettings) bool{
 		func(r JWTRuleSettings) bool { return r.Issuer == claims["iss"] && r.acceptsAudience(claims["aud"]) },
-		func(r JWTRuleSettings) bool { return r.acceptsIssuerAndAudience(claims) },
+		func(r JWTRuleSettings) bool { return r.accepts(claims) },
 		func(r JWTRuleSettings) bool { return r.Issuer == claims["iss"] || r.Issuer == "" },
 	} {
 		if i := slices.IndexFunc(rules, handles); i >= 0 {

@@ -15,26 +15,26 @@ import (
 //
 // A rule is indexed by the values of its most distinctive field, such as its
 // paths. A rule with the path "/api/*" is then found by a search for "/api/v1";
-// see wildcardAndCIDRIndex. A rule with several "from" or "to" entries is
-// indexed once for each combination of them.
+// see patternIndex. A rule with several "from" or "to" entries is indexed once
+// for each combination of them.
 type broaderRuleFinder struct {
-	wildcardAndCIDRIndex
-	rulesByPolicyValue map[policyValueIndexKey][]possiblyShadowingRule
-	unindexedRules     []possiblyShadowingRule // candidates for every lookup
+	patternIndex
+	rulesByPolicyValue map[valueKey][]shadowCandidate
+	unindexedRules     []shadowCandidate // candidates for every lookup
 }
 
-type possiblyShadowingRule struct {
+type shadowCandidate struct {
 	*dnf.ExpandedRule
 	containingPolicy *lintedPolicy
 	inputOrder       int
 }
 
 func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
-	c := &broaderRuleFinder{rulesByPolicyValue: map[policyValueIndexKey][]possiblyShadowingRule{}}
-	count := map[policyValueIndexKey]int{}
+	c := &broaderRuleFinder{rulesByPolicyValue: map[valueKey][]shadowCandidate{}}
+	count := map[valueKey]int{}
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			for _, anchors := range c.computeKeysForEachRuleField(&p.expandedRules[i]) {
+			for _, anchors := range c.fieldKeys(&p.expandedRules[i]) {
 				for _, anchor := range anchors {
 					count[anchor]++
 				}
@@ -44,11 +44,11 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 	place := 0
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			one := possiblyShadowingRule{&p.expandedRules[i], p, place}
+			one := shadowCandidate{&p.expandedRules[i], p, place}
 			place++
-			var best []policyValueIndexKey
+			var best []valueKey
 			least := 0
-			for _, anchors := range c.computeKeysForEachRuleField(one.ExpandedRule) {
+			for _, anchors := range c.fieldKeys(one.ExpandedRule) {
 				n := 0
 				for _, anchor := range anchors {
 					n += count[anchor]
@@ -72,15 +72,15 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 	return c
 }
 
-// computeKeysForEachRuleField returns the possible lookup keys for a policy
-// rule. The result has one list for each field of the rule, such as paths or
-// principals, with one key per value. A field is omitted if
-// lookupKeyForPolicyValue cannot compute a key for one of its values.
-func (c *broaderRuleFinder) computeKeysForEachRuleField(a *dnf.ExpandedRule) [][]policyValueIndexKey {
-	var out [][]policyValueIndexKey
+// fieldKeys returns the possible lookup keys for a policy rule. The result has
+// one list for each field of the rule, such as paths or principals, with one
+// key per value. A field is omitted if lookupKeyForPolicyValue cannot compute a
+// key for one of its values.
+func (c *broaderRuleFinder) fieldKeys(a *dnf.ExpandedRule) [][]valueKey {
+	var out [][]valueKey
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
-		var anchors []policyValueIndexKey
+		var anchors []valueKey
 		for _, v := range t.Values {
 			anchor, ok := c.lookupKeyForPolicyValue(a, t, v)
 			if !ok {
@@ -100,31 +100,31 @@ func (c *broaderRuleFinder) computeKeysForEachRuleField(a *dnf.ExpandedRule) [][
 // redundant, by matching every request that it matches. The results are only
 // candidates, and are in input order. Here, a "rule" is one combination of the
 // "from" and "to" entries of an AuthorizationPolicy rule.
-func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblyShadowingRule {
+func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []shadowCandidate {
 	out := slices.Clone(c.unindexedRules)
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		add := func(k policyValueIndexKey) { out = append(out, c.rulesByPolicyValue[k]...) }
+		add := func(k valueKey) { out = append(out, c.rulesByPolicyValue[k]...) }
 		switch t.Attribute.Kind {
 		case dnf.Source:
 			if own, ok := c.lookupKeyForPolicyValue(a, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
-					add(policyValueIndexKey{t.Attribute, '=', 0, namespace})
+					add(valueKey{t.Attribute, '=', 0, namespace})
 				}
 			}
 		case dnf.Token, dnf.Metadata, dnf.Unknown:
 		default:
-			c.forEachPatternThatMayCover(t.Attribute, t.Values[0], add)
+			c.eachCandidate(t.Attribute, t.Values[0], add)
 		}
 	}
-	slices.SortFunc(out, func(a, b possiblyShadowingRule) int {
+	slices.SortFunc(out, func(a, b shadowCandidate) int {
 		return cmp.Compare(a.inputOrder, b.inputOrder)
 	})
-	return slices.CompactFunc(out, func(a, b possiblyShadowingRule) bool {
+	return slices.CompactFunc(out, func(a, b shadowCandidate) bool {
 		return a.inputOrder == b.inputOrder
 	})
 }
@@ -137,20 +137,20 @@ func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []possiblySh
 // lookupKeyForPolicyValue returns false for values that can be written in
 // several ways and so have no unique key, such as JWT claims and metadata.
 func (c *broaderRuleFinder) lookupKeyForPolicyValue(
-	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
-) (policyValueIndexKey, bool) {
+	a *dnf.ExpandedRule, t *dnf.Constraint, v string,
+) (valueKey, bool) {
 	switch t.Attribute.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
-		return policyValueIndexKey{}, false
+		return valueKey{}, false
 	case dnf.Source:
 		namespace, account, ok := parseClientIdentityValue(a, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
-			return policyValueIndexKey{}, false
+			return valueKey{}, false
 		}
 		if account != "" && !strings.Contains(account, "*") {
 			namespace += "/" + account
 		}
-		return policyValueIndexKey{t.Attribute, '=', 0, namespace}, true
+		return valueKey{t.Attribute, '=', 0, namespace}, true
 	}
 	return c.addPolicyValue(t.Attribute, v)
 }
@@ -159,7 +159,7 @@ func (c *broaderRuleFinder) lookupKeyForPolicyValue(
 // identifies clients, such as a principal. It returns the namespace of the
 // matching clients, and their service account if v names one.
 func parseClientIdentityValue(
-	a *dnf.ExpandedRule, t *dnf.AttributeConstraint, v string,
+	a *dnf.ExpandedRule, t *dnf.Constraint, v string,
 ) (namespace, account string, ok bool) {
 	switch canonicalFieldName(t) {
 	case "principals":

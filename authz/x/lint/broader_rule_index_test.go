@@ -72,7 +72,7 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 				continue
 			}
 			found++
-			if !slices.ContainsFunc(some, func(one possiblyShadowingRule) bool { return one.ExpandedRule == b }) {
+			if !slices.ContainsFunc(some, func(one shadowCandidate) bool { return one.ExpandedRule == b }) {
 				t.Errorf("%v\ncovers\n%v\nbut the index does not return it", b.Constraints, a.Constraints)
 			}
 		}

@@ -31,9 +31,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// DisableLintRulesAnnotation is the annotation that disables lint rules for a
-// policy. Its value is a comma-separated list of rule IDs.
-const DisableLintRulesAnnotation = "lint.gowaypoint.io/disable"
+// DisableAnnotation is the annotation that disables lint rules for a policy.
+// Its value is a comma-separated list of rule IDs.
+const DisableAnnotation = "lint.gowaypoint.io/disable"
 
 // A Severity indicates how serious a finding is.
 type Severity string
@@ -64,9 +64,9 @@ type Finding struct {
 	Edit *PolicyEdit `json:"edit,omitempty"`
 }
 
-// FixOrHintText returns the finding's fix prefixed with "fix: " or, if there is
-// no fix, its hint prefixed with "hint: ".
-func (f Finding) FixOrHintText() string {
+// Advice returns the finding's fix prefixed with "fix: " or, if there is no
+// fix, its hint prefixed with "hint: ".
+func (f Finding) Advice() string {
 	if f.Fix != "" {
 		return "fix: " + f.Fix
 	}
@@ -82,7 +82,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
 		EscapeControlChars(f.Location.String()), f.Severity, EscapeControlChars(at), f.RuleID,
 		EscapeControlChars(f.Message),
-		EscapeControlChars(f.FixOrHintText()))
+		EscapeControlChars(f.Advice()))
 }
 
 // EscapeControlChars escapes line breaks and other unprintable characters in
@@ -121,12 +121,12 @@ type RuleDefinition struct {
 func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
-	l.checkYAMLLayoutOfRules()
+	l.checkLayout()
 	l.reportRedundantPolicyRules()
 	l.checkPoliciesAgainstMesh()
 	l.checkJWTPolicies()
 	l.checkIstiodAcceptsPolicies()
-	l.verifyFixesAndAddToFindings()
+	l.attachFixes()
 	l.setFindingLocations()
 	l.reportUnreadableFiles()
 	SortFindings(l.findings)
@@ -145,7 +145,7 @@ func (l *linter) reportUnreadableFiles() {
 	}
 	for i := range l.manifests.SkippedInputs {
 		k := &l.manifests.SkippedInputs[i]
-		if k.ImpactOnAuthorization == manifest.ImpactNone {
+		if k.Impact == manifest.ImpactNone {
 			continue
 		}
 		f := Finding{
@@ -153,7 +153,7 @@ func (l *linter) reportUnreadableFiles() {
 			Message: "the file " + k.Reason,
 			Hint:    "to skip the file, pass it to --exclude",
 		}
-		if k.ImpactOnAuthorization == manifest.ImpactPolicy {
+		if k.Impact == manifest.ImpactPolicy {
 			f.Severity = Error
 		}
 		l.findings = append(l.findings, f)

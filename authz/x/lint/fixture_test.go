@@ -102,7 +102,7 @@ func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
 	set, err := manifest.Read([]manifest.SourceFile{{Name: name, Data: []byte(text), FoundByDirectoryWalk: inFolder}},
-		manifest.Options{SkipUnreadableInput: true})
+		manifest.Options{SkipUnreadable: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,9 +27,9 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
 		return
 	case regexpSyntaxPattern().MatchString(v):
-		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.describeEffectOfUnmatchableValue())
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.unmatchableEffect())
 		if as, same := regexpToPathPatterns(v); same {
-			x.addFindingWithReplacement(l, "path-regex", text, as...)
+			x.suggest(l, "path-regex", text, as...)
 		} else if as != nil {
 			x.reportFinding(l, "path-regex", text,
 				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
@@ -41,33 +41,33 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern().MatchString(v):
-		x.addFindingWithReplacement(l, "path-form",
+		x.suggest(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-				"number of segments), %s", v, x.describeEffectOfUnmatchableValue()),
+				"number of segments), %s", v, x.unmatchableEffect()),
 			pathVariablePattern().ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
 		x.reportFinding(l, "path-form",
-			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.describeEffectOfUnmatchableValue()),
+			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.unmatchableEffect()),
 			"move the host to hosts, and "+
 				"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
 		x.reportFinding(l, "path-form",
 			fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v,
-				x.describeEffectOfUnmatchableValue()),
+				x.unmatchableEffect()),
 			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one",
 				v[:strings.IndexByte(v, '?')]))
 		return
 	case strings.Contains(v, "#"):
-		x.addFindingWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
-			x.describeEffectOfUnmatchableValue()), v[:strings.IndexByte(v, '#')])
+		x.suggest(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
+			x.unmatchableEffect()), v[:strings.IndexByte(v, '#')])
 		return
 	case l.checkInnerWildcard(x):
 		return
 	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
-		x.addFindingWithReplacement(l, "path-form",
-			fmt.Sprintf("%q does not start with a slash, %s", v, x.describeEffectOfUnmatchableValue()), "/"+v)
+		x.suggest(l, "path-form",
+			fmt.Sprintf("%q does not start with a slash, %s", v, x.unmatchableEffect()), "/"+v)
 		return
 	}
 	if l.checkPathNormalized(x) {
@@ -144,9 +144,9 @@ func (l *linter) checkPathNormalized(x lintedPolicyValue) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.addFindingWithReplacement(l, "path-not-normal",
+	x.suggest(l, "path-not-normal",
 		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
-			l.manifests.PathNormalization(), x.describeEffectOfUnmatchableValue()),
+			l.manifests.PathNormalization(), x.unmatchableEffect()),
 		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
 	return true
 }
@@ -157,22 +157,22 @@ func (l *linter) checkHost(x lintedPolicyValue) {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
 		x.reportFinding(l, "host-form",
 			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
-				x.describeEffectOfUnmatchableValue()), "keep only the host here, and "+
+				x.unmatchableEffect()), "keep only the host here, and "+
 				"move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
-		x.addFindingWithReplacement(l, "wide-host",
+		x.suggest(l, "wide-host",
 			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
 }
 
-// checkWholeValueListOfField runs the lint checks that inspect all values of
-// the policy field t together, as opposed to one value at a time.
-func (l *linter) checkWholeValueListOfField(p *lintedPolicy, t dnf.AttributeConstraint) {
+// checkValueList runs the lint checks that inspect all values of the policy
+// field t together, as opposed to one value at a time.
+func (l *linter) checkValueList(p *lintedPolicy, t dnf.Constraint) {
 	switch t.Attribute.Kind {
 	case dnf.Host:
 		l.checkHostPorts(p, t.Values, t.FieldPath, false)
-		l.checkHostPorts(p, t.NotValues, t.NotValuesFieldPath, true)
+		l.checkHostPorts(p, t.NotValues, t.NotValuesPath, true)
 	case dnf.Path:
 		l.checkPathBypass(p, t)
 	case dnf.Header:
@@ -283,12 +283,12 @@ func equivalentPathSpellings(p string) []equivalentURLPath {
 
 // checkPathBypass reports path spellings that bypass the paths of a DENY rule
 // or the notPaths of an ALLOW rule.
-func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.AttributeConstraint) {
+func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	list, field := t.Values, t.FieldPath
 	if p.isAllow() {
-		list, field = t.NotValues, t.NotValuesFieldPath
+		list, field = t.NotValues, t.NotValuesPath
 	}
-	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.FieldOrConditionName != "paths" {
+	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
 		return
 	}
 	// A request bypasses a DENY rule if it does not match the paths. It
@@ -296,7 +296,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.AttributeConstraint) {
 	if !p.isAllow() {
 		t.NotValues = nil
 	}
-	matcher, err := dnf.CompileConstraints([]dnf.AttributeConstraint{t}, p.Namespace, l.dummyProxyForCompilingRules())
+	matcher, err := dnf.CompileConstraints([]dnf.Constraint{t}, p.Namespace, l.dummyProxy())
 	if err != nil {
 		return // reported by checkIstiodAcceptsPolicies
 	}
@@ -353,7 +353,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.AttributeConstraint) {
 // request without a client identity.
 func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
 	return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
-		m, err := a.CompileMatcher(l.dummyProxyForCompilingRules())
+		m, err := a.CompileMatcher(l.dummyProxy())
 		return err == nil && m.Match(r)
 	})
 }
@@ -370,8 +370,8 @@ func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) 
 // headerNamePattern matches a token as defined in RFC 9110, section 5.6.2.
 var headerNamePattern = lazyregexp.New("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
-func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
-	named, ok := strings.CutPrefix(t.FieldOrConditionName, "request.headers[")
+func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
+	named, ok := strings.CutPrefix(t.Name, "request.headers[")
 	if !ok {
 		return
 	}
@@ -391,7 +391,7 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.AttributeConstraint) {
 			"use to.operation."+fields[lower])
 	case !headerNamePattern().MatchString(header):
 		l.reportFinding(p, "header-name", at,
-			fmt.Sprintf("%q is not a valid header name, %s", header, p.describeEffectOfUnmatchableRule()),
+			fmt.Sprintf("%q is not a valid header name, %s", header, p.unmatchableEffect()),
 			"use only the name, as in "+
 				"request.headers[x-name]")
 	}

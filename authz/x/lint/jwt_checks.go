@@ -18,7 +18,7 @@ import (
 func (l *linter) checkJWTPolicies() {
 	authenticated, demanded := l.pairAuthzWithAuthnPolicies()
 	for _, p := range l.policies {
-		tests := l.attributeConstraintsOfPolicy(p)
+		tests := l.constraints(p)
 		i := slices.IndexFunc(tests, constraintTestsJWT)
 		if i < 0 || authenticated[p] {
 			continue
@@ -26,7 +26,7 @@ func (l *linter) checkJWTPolicies() {
 		t := tests[i]
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotValuesFieldPath
+			field = t.NotValuesPath
 		}
 		effect := "no request has a verified token and the rule never matches"
 		if len(t.Values) == 0 {
@@ -38,7 +38,7 @@ func (l *linter) checkJWTPolicies() {
 				"but only for other targets", n)
 		}
 		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
-			"result, %s", t.FieldOrConditionName, effect)
+			"result, %s", t.Name, effect)
 		// The RequestAuthentications may be defined elsewhere, like the rest of
 		// the mesh.
 		if len(l.manifests.Authentications) == 0 && l.manifests.Mesh.Partial {
@@ -66,7 +66,7 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 			field = "spec.targetRef.name"
 		}
 		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
-			l.reportAuthenticationFinding(ra, "target-missing", field, text, hint)
+			l.reportAuthn(ra, "target-missing", field, text, hint)
 			return true
 		}
 	}
@@ -82,13 +82,13 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
 		Rules: []*securityv1beta1.Rule{{}},
 	}}
-	if l.manifests.HasObjectWithoutNamespace("RequestAuthentication", ra.Name) {
+	if l.manifests.HasUnnamespaced("RequestAuthentication", ra.Name) {
 		return false // it may be applied to any namespace
 	}
 	e := l.findPolicyEnforcers(&as)
 	labels := as.Spec.GetSelector().GetMatchLabels()
 	if l.isZtunnelOnly(&as, &e) {
-		l.reportAuthenticationFinding(ra, "l7-at-ztunnel", "spec.selector",
+		l.reportAuthn(ra, "l7-at-ztunnel", "spec.selector",
 			"tokens are not verified: the selected pods are in ambient "+
 				"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
 			"target the Service or its waypoint in targetRefs")
@@ -97,10 +97,10 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	for _, t := range e.Traps {
 		switch t.ID {
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
-			if l.manifests.Mesh.Partial || l.manifests.HasObjectWithoutNamespace("Workload", "") ||
+			if l.manifests.Mesh.Partial || l.manifests.HasUnnamespaced("Workload", "") ||
 				len(labels) > 0 &&
 					(l.manifests.IsGateway(ra.Namespace, labels) ||
-						l.manifests.SelectorMatchesGatewayPods(ra.Namespace, labels)) {
+						l.manifests.SelectsGateway(ra.Namespace, labels)) {
 				// The missing resource may be defined elsewhere.
 				continue
 			}
@@ -108,7 +108,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		default:
 			continue
 		}
-		l.reportAuthenticationFinding(ra, t.ID, strings.TrimSuffix("spec."+t.Field, "."), t.Text, t.Fix)
+		l.reportAuthn(ra, t.ID, strings.TrimSuffix("spec."+t.Field, "."), t.Text, t.Fix)
 		return true
 	}
 	return false
@@ -117,23 +117,21 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 // checkAuthenticationValidity reports ra if istiod would reject it. It returns
 // true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
-	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication},
-		l.dummyProxyForCompilingRules())
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.dummyProxy())
 	if err == nil {
 		return false
 	}
 	for text := range strings.SplitSeq(err.Error(), "\n") {
 		text = strings.TrimPrefix(text, "RequestAuthentication "+ra.Namespace+"/"+ra.Name+": ")
 		field, _, _ := strings.Cut(text, ": ")
-		l.reportAuthenticationFinding(ra, "invalid", "spec."+field, text,
-			"istiod rejects this resource; correct the field")
+		l.reportAuthn(ra, "invalid", "spec."+field, text, "istiod rejects this resource; correct the field")
 	}
 	return true
 }
 
 // constraintTestsJWT reports whether t restricts an attribute that only
 // requests with a JWT have.
-func constraintTestsJWT(t dnf.AttributeConstraint) bool {
+func constraintTestsJWT(t dnf.Constraint) bool {
 	return t.Attribute.Kind == dnf.Token || t.Attribute.Kind == dnf.Claim
 }
 
@@ -154,7 +152,7 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
 	}
 	for _, p := range l.policies {
-		if !slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), constraintTestsJWT) {
+		if !slices.ContainsFunc(l.constraints(p), constraintTestsJWT) {
 			continue
 		}
 		if tokenPolicies = append(tokenPolicies,
@@ -163,8 +161,8 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 		}
-		for i := range p.targetsItAlwaysAppliesTo {
-			for _, ra := range l.manifests.AuthenticationsFor(&p.targetsItAlwaysAppliesTo[i]) {
+		for i := range p.certainTargets {
+			for _, ra := range l.manifests.AuthenticationsFor(&p.certainTargets[i]) {
 				link(p, ra)
 			}
 		}
@@ -185,9 +183,9 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 			// An object without a namespace may be applied to the namespace of
 			// the other object.
 			switch {
-			case l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name):
+			case l.manifests.HasUnnamespaced("AuthorizationPolicy", p.Name):
 				mine = theirs
-			case l.manifests.HasObjectWithoutNamespace("RequestAuthentication", ra.Name):
+			case l.manifests.HasUnnamespaced("RequestAuthentication", ra.Name):
 				theirs = mine
 			}
 			if proxypath.PoliciesMayOverlap(l.manifests, mine, p.Spec, theirs, ra.Spec) {
@@ -201,7 +199,7 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 // mayApplyToOtherNamespaces reports whether the given object can apply to
 // targets outside its own namespace.
 func (l *linter) mayApplyToOtherNamespaces(kind, namespace, name string, refs []istio.Object) bool {
-	return namespace == l.manifests.RootNamespace() || l.manifests.HasObjectWithoutNamespace(kind, name) ||
+	return namespace == l.manifests.RootNamespace() || l.manifests.HasUnnamespaced(kind, name) ||
 		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
@@ -214,7 +212,7 @@ func (l *linter) reportJWTNotRequired(ra *manifest.RequestAuthentication) {
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {
 		return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED
 	}) {
-		l.reportAuthenticationFinding(ra, "jwt-optional", "spec.jwtRules",
+		l.reportAuthn(ra, "jwt-optional", "spec.jwtRules",
 			"requests with an invalid token are rejected, but requests "+
 				"without a token are allowed because no policy in the input requires one",
 			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)

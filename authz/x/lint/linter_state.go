@@ -22,24 +22,24 @@ type linter struct {
 	severityByRule    map[string]Severity // enabled rules, by ID
 	pathNormalization pathnorm.Options
 	findings          []Finding
-	// manifestOfEachFinding holds the object of each finding, so that line
-	// numbers can be looked up at the end.
-	manifestOfEachFinding   []fieldSourceLocator
-	policyGroups            map[policyGroupingKey]*sameScopePolicyGroup
-	isGatewayServiceAccount map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
-	reportedRulePolicyPairs map[string]bool // keyed by rule ID and policy name
-	// generatedRequestCache caches request samples by their size limit and the
-	// indexes of their policies. An entry is nil if no sample can be generated
-	// for the policies.
-	generatedRequestCache       map[string]*ruleRedundancyTester
-	generatedSampleRequestCount int // samples requested; see maxGeneratedRequestSamples
-	proposedEdits               []unverifiedPolicyFix
+	// findingSources holds the object of each finding, so that line numbers can
+	// be looked up at the end.
+	findingSources  []fieldSourceLocator
+	policyGroups    map[policyGroupingKey]*sameScopePolicyGroup
+	gatewayAccounts map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	reportedPairs   map[string]bool // keyed by rule ID and policy name
+	// requestCache caches request samples by their size limit and the indexes
+	// of their policies. An entry is nil if no sample can be generated for the
+	// policies.
+	requestCache  map[string]*ruleRedundancyTester
+	sampleCount   int // samples requested; see maxGeneratedRequestSamples
+	proposedEdits []unverifiedPolicyFix
 	// Set by checkPoliciesAgainstMesh.
 	findPolicyEnforcers func(*istio.Policy) istio.Enforcement
-	// Last argument of attributeConstraintsOfPolicy.
+	// Last argument of constraints.
 	constraintCacheKey        *lintedPolicy
-	cachedConstraints         []dnf.AttributeConstraint
-	isVerifyingSuggestedFix   bool // suppresses further proposed edits
+	cachedConstraints         []dnf.Constraint
+	verifyingFix              bool // suppresses further proposed edits
 	dirsAreDeployedSeparately bool // from Options.DirsAreDeployedSeparately
 }
 
@@ -47,23 +47,23 @@ type linter struct {
 // linter has derived about it.
 type lintedPolicy struct {
 	*manifest.Policy
-	positionInInput        int
-	targetRefs             []istio.Object
-	expandedRules          []dnf.ExpandedRule
-	disabledLintRules      []string
-	hasErrorFinding        bool
-	dryRun                 bool
-	keyForGroupingByAction string
-	// targetsItAlwaysAppliesTo lists the targets that the policy is certain to
-	// apply to, regardless of the rest of the mesh.
-	targetsItAlwaysAppliesTo []manifest.Target
+	positionInInput   int
+	targetRefs        []istio.Object
+	expandedRules     []dnf.ExpandedRule
+	disabledLintRules []string
+	hasErrorFinding   bool
+	dryRun            bool
+	groupKey          string
+	// certainTargets lists the targets that the policy is certain to apply to,
+	// regardless of the rest of the mesh.
+	certainTargets []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
 		manifests: set, dirsAreDeployedSeparately: o.DirsAreDeployedSeparately, severityByRule: map[string]Severity{},
-		pathNormalization:       pathnorm.Base,
-		reportedRulePolicyPairs: map[string]bool{}, generatedRequestCache: map[string]*ruleRedundancyTester{},
+		pathNormalization: pathnorm.Base,
+		reportedPairs:     map[string]bool{}, requestCache: map[string]*ruleRedundancyTester{},
 		policyGroups: map[policyGroupingKey]*sameScopePolicyGroup{},
 	}
 	for _, r := range AllRuleDefinitions() {
@@ -85,9 +85,8 @@ func newLinter(set *manifest.Set, o Options) *linter {
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
-		p.keyForGroupingByAction, p.targetsItAlwaysAppliesTo = buildKeyForGroupingByAction(p),
-			proxypath.FindTargetsAlwaysCoveredByPolicy(set, p.Namespace, p.Spec)
-		for name := range strings.SplitSeq(p.Annotations[DisableLintRulesAnnotation], ",") {
+		p.groupKey, p.certainTargets = actionKey(p), proxypath.CoveredTargets(set, p.Namespace, p.Spec)
+		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
 				p.disabledLintRules = append(p.disabledLintRules, name)
 			}
@@ -97,11 +96,11 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// dummyProxyForCompilingRules returns a dummy istio.Target for compiling
-// individual policy rules and values. The compiler requires a description of
-// the proxy, but these checks are not about any particular proxy. Only the
-// trust domains in the Target affect the compiled rules.
-func (l *linter) dummyProxyForCompilingRules() istio.Target {
+// dummyProxy returns a dummy istio.Target for compiling individual policy rules
+// and values. The compiler requires a description of the proxy, but these
+// checks are not about any particular proxy. Only the trust domains in the
+// Target affect the compiled rules.
+func (l *linter) dummyProxy() istio.Target {
 	return istio.Target{RootNamespace: l.manifests.RootNamespace(), TrustDomains: l.manifests.TrustDomains()}
 }
 
@@ -119,7 +118,7 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 		return false
 	}
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
-	l.reportedRulePolicyPairs[rule+" "+p.name()] = true
+	l.reportedPairs[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
 		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
 		Message: text, Hint: hint,
@@ -134,12 +133,12 @@ type fieldSourceLocator interface {
 }
 
 func (l *linter) addFinding(of fieldSourceLocator, f Finding) {
-	l.findings, l.manifestOfEachFinding = append(l.findings, f), append(l.manifestOfEachFinding, of)
+	l.findings, l.findingSources = append(l.findings, f), append(l.findingSources, of)
 }
 
-// reportAuthenticationFinding adds a finding for the given field of the
-// RequestAuthentication ra, as reportFinding does for a policy.
-func (l *linter) reportAuthenticationFinding(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
+// reportAuthn adds a finding for the given field of the RequestAuthentication
+// ra, as reportFinding does for a policy.
+func (l *linter) reportAuthn(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
 	if severity, on := l.severityByRule[rule]; on {
 		l.addFinding(ra, Finding{
 			RuleID: rule, Severity: severity, Object: "RequestAuthentication " + ra.Namespace + "/" + ra.Name,
@@ -160,7 +159,7 @@ func (l *linter) setFindingLocations() {
 		return strings.Compare(l.findings[a].Object, l.findings[b].Object)
 	})
 	for _, i := range order {
-		l.findings[i].Location = l.manifestOfEachFinding[i].LocationToEdit(l.findings[i].FieldPath)
+		l.findings[i].Location = l.findingSources[i].LocationToEdit(l.findings[i].FieldPath)
 	}
 }
 
@@ -172,9 +171,9 @@ func (p *lintedPolicy) isAllow() bool { return p.action() == securityv1beta1.Aut
 
 func (p *lintedPolicy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
 
-// describeEffectOfUnmatchableRule returns the part of a lint message that
-// states the consequence for requests if a rule of the policy p never matches.
-func (p *lintedPolicy) describeEffectOfUnmatchableRule() string {
+// unmatchableEffect returns the part of a lint message that states the
+// consequence for requests if a rule of the policy p never matches.
+func (p *lintedPolicy) unmatchableEffect() string {
 	if p.isAllow() {
 		return "so it allows nothing"
 	}
@@ -184,15 +183,14 @@ func (p *lintedPolicy) describeEffectOfUnmatchableRule() string {
 	return "so it has no effect"
 }
 
-// attributeConstraintsOfPolicy returns the restrictions on request attributes,
-// such as lists of paths or principals, from all rules of p. Each is listed
-// once. The last result is cached because consecutive calls are usually for the
-// same policy.
-func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeConstraint {
+// constraints returns the restrictions on request attributes, such as lists of
+// paths or principals, from all rules of p. Each is listed once. The last
+// result is cached because consecutive calls are usually for the same policy.
+func (l *linter) constraints(p *lintedPolicy) []dnf.Constraint {
 	if l.constraintCacheKey == p {
 		return l.cachedConstraints
 	}
-	var out []dnf.AttributeConstraint
+	var out []dnf.Constraint
 	for i, r := range p.Spec.GetRules() {
 		at := fmt.Sprintf("spec.rules[%d]", i)
 		for j, from := range r.GetFrom() {
@@ -201,7 +199,7 @@ func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeCo
 		for j, to := range r.GetTo() {
 			out = append(out, dnf.ExtractOperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
 		}
-		out = append(out, dnf.ConstraintsOfWhenConditions(at, r.GetWhen())...)
+		out = append(out, dnf.WhenConstraints(at, r.GetWhen())...)
 	}
 	l.constraintCacheKey, l.cachedConstraints = p, out
 	return out
@@ -210,12 +208,12 @@ func (l *linter) attributeConstraintsOfPolicy(p *lintedPolicy) []dnf.AttributeCo
 // forEachValue calls f for each value of the policy field t. It passes the
 // value, its field path, and whether it is from the negative form of the field,
 // such as notPaths.
-func forEachValue(t dnf.AttributeConstraint, f func(value, field string, not bool)) {
+func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
 	for i, v := range t.Values {
 		f(v, fmt.Sprintf("%s[%d]", t.FieldPath, i), false)
 	}
 	for i, v := range t.NotValues {
-		f(v, fmt.Sprintf("%s[%d]", t.NotValuesFieldPath, i), true)
+		f(v, fmt.Sprintf("%s[%d]", t.NotValuesPath, i), true)
 	}
 }
 

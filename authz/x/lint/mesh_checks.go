@@ -34,14 +34,14 @@ func (l *linter) checkPoliciesAgainstMesh() {
 			unplaced = append(unplaced, p)
 		}
 		l.checkTargetedServicePorts(p)
-		l.checkL7DenyOnSidecarTCPPorts(p)
+		l.checkSidecarTCPDeny(p)
 		l.checkMeshWideAllowAll(p)
 		l.checkClientAddresses(p)
 		l.checkCustomAction(p)
-		l.checkTrustDomainInZtunnelPolicy(p, &e)
+		l.checkZtunnelTrustDomain(p, &e)
 	}
 	l.checkProviderConflicts()
-	l.warnIfEnforcingProxyIsUnknown(unplaced)
+	l.checkEnforcer(unplaced)
 }
 
 // reportPolicyMisconfigurations converts warnings about where the policy p is
@@ -56,14 +56,14 @@ func (l *linter) reportPolicyMisconfigurations(p *lintedPolicy, traps []istio.Pi
 		switch t.ID {
 		case "target-without-waypoint", "waypoint-missing", "selects-nothing", "not-in-mesh":
 			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" &&
-				(l.manifests.SelectorMatchesGatewayPods(p.Namespace, labels) ||
+				(l.manifests.SelectsGateway(p.Namespace, labels) ||
 					l.manifests.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
 				// istiod creates these gateway pods, or they are installed
 				// together with it.
 				continue
 			}
-			unnamed := l.manifests.HasObjectWithoutNamespace("AuthorizationPolicy", p.Name) ||
-				l.manifests.HasObjectWithoutNamespace("Workload", "")
+			unnamed := l.manifests.HasUnnamespaced("AuthorizationPolicy", p.Name) ||
+				l.manifests.HasUnnamespaced("Workload", "")
 			switch {
 			case !l.manifests.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
@@ -82,9 +82,9 @@ func (l *linter) reportPolicyMisconfigurations(p *lintedPolicy, traps []istio.Pi
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
 			moved := strings.HasSuffix(t.ID, "namespace") &&
 				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
-					return l.policyOrTargetOmitsNamespace("AuthorizationPolicy", p.Name, o)
+					return l.omitsNamespace("AuthorizationPolicy", p.Name, o)
 				})
-			if !moved && !l.policyHasFindingForLintRule(p, "target-missing") {
+			if !moved && !l.hasFinding(p, "target-missing") {
 				l.reportFinding(p, t.ID, field, t.Text, t.Fix)
 			}
 		default:
@@ -110,7 +110,7 @@ func (l *linter) hasPodsWithSimilarLabel(p *lintedPolicy) bool {
 // If they do, the linter can check whether a policy's selector matches that
 // gateway's pods.
 func (l *linter) hasGatewayPods(namespace string) bool {
-	return l.manifests.SelectorMatchesGatewayPods(namespace, nil) ||
+	return l.manifests.SelectsGateway(namespace, nil) ||
 		slices.ContainsFunc(l.manifests.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
@@ -125,7 +125,7 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 		return false
 	}
 	if p.Namespace != l.manifests.RootNamespace() &&
-		l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.HasSidecar {
+		l.manifests.DataplaneMode(p.Namespace) == istio.HasSidecar {
 		return false // sidecars enforce it on any pod
 	}
 	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
@@ -136,11 +136,11 @@ func (l *linter) isEnforcingProxyUnknown(p *lintedPolicy, e *istio.Enforcement) 
 	return true
 }
 
-// warnIfEnforcingProxyIsUnknown adds one lint finding that covers all the given
-// policies. For these policies, the manifests do not show which proxy enforces
-// them. A separate finding for each would flood the output for a directory of
-// sidecar policies.
-func (l *linter) warnIfEnforcingProxyIsUnknown(unplaced []*lintedPolicy) {
+// checkEnforcer adds one lint finding that covers all the given policies. For
+// these policies, the manifests do not show which proxy enforces them. A
+// separate finding for each would flood the output for a directory of sidecar
+// policies.
+func (l *linter) checkEnforcer(unplaced []*lintedPolicy) {
 	if len(unplaced) == 0 {
 		return
 	}
@@ -151,11 +151,11 @@ func (l *linter) warnIfEnforcingProxyIsUnknown(unplaced []*lintedPolicy) {
 		if i < listed {
 			names = append(names, p.name())
 		}
-		for _, t := range l.attributeConstraintsOfPolicy(p) {
+		for _, t := range l.constraints(p) {
 			if t.HTTPOnly && http == "" {
 				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
 					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)",
-					p.name(), t.FieldOrConditionName)
+					p.name(), t.Name)
 			}
 		}
 	}
@@ -185,18 +185,18 @@ func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 	if !p.isAllow() || len(p.expandedRules) == 0 {
 		return false
 	}
-	if l.isGatewayServiceAccount == nil {
-		l.isGatewayServiceAccount = map[string]bool{}
+	if l.gatewayAccounts == nil {
+		l.gatewayAccounts = map[string]bool{}
 		for _, g := range l.manifests.Mesh.Gateways {
-			l.isGatewayServiceAccount["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
+			l.gatewayAccounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
 		}
 	}
 	for i := range p.expandedRules {
-		if !slices.ContainsFunc(p.expandedRules[i].Constraints, func(t dnf.AttributeConstraint) bool {
+		if !slices.ContainsFunc(p.expandedRules[i].Constraints, func(t dnf.Constraint) bool {
 			return canonicalFieldName(&t) == "principals" && len(t.Values) > 0 &&
 				allMatch(t.Values, func(v string) bool {
 					i := strings.Index(v, "/ns/")
-					return i >= 0 && l.isGatewayServiceAccount[v[i:]]
+					return i >= 0 && l.gatewayAccounts[v[i:]]
 				})
 		}) {
 			return false
@@ -205,10 +205,9 @@ func (l *linter) allowsOnlyWaypointIdentities(p *lintedPolicy) bool {
 	return true
 }
 
-// policyHasFindingForLintRule reports whether the given lint rule has a finding
-// for p.
-func (l *linter) policyHasFindingForLintRule(p *lintedPolicy, rule string) bool {
-	return l.reportedRulePolicyPairs[rule+" "+p.name()]
+// hasFinding reports whether the given lint rule has a finding for p.
+func (l *linter) hasFinding(p *lintedPolicy, rule string) bool {
+	return l.reportedPairs[rule+" "+p.name()]
 }
 
 // checkTargetRefs checks that p's targetRefs have a supported kind and group
@@ -260,16 +259,16 @@ func (l *linter) targetNamesByKind() map[string][]string {
 
 func (l *linter) checkTargetExists(p *lintedPolicy, o istio.Object, field string, existing []string) {
 	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" &&
-		!l.targetRefMayBeDefinedElsewhere(o, existing) {
+		!l.mayExistElsewhere(o, existing) {
 		l.reportFinding(p, "target-missing", field+".name", text, hint)
 	}
 }
 
-// targetRefMayBeDefinedElsewhere reports whether o, an object that a targetRef
-// names but the manifests lack, is probably defined in another repository
-// rather than misspelled. That is assumed if the manifests describe only part
-// of a mesh and none of the existing names is similar to o's.
-func (l *linter) targetRefMayBeDefinedElsewhere(o istio.Object, existing []string) bool {
+// mayExistElsewhere reports whether o, an object that a targetRef names but the
+// manifests lack, is probably defined in another repository rather than
+// misspelled. That is assumed if the manifests describe only part of a mesh and
+// none of the existing names is similar to o's.
+func (l *linter) mayExistElsewhere(o istio.Object, existing []string) bool {
 	return l.manifests.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
 		return name == o.Name || namespace == o.Namespace &&
@@ -302,7 +301,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 		if strings.HasSuffix(name, "/"+o.Name) {
 			// For AuthorizationPolicies, package istio reports this as
 			// target-other-namespace.
-			if kind == "AuthorizationPolicy" || l.policyOrTargetOmitsNamespace(kind, policy, o) {
+			if kind == "AuthorizationPolicy" || l.omitsNamespace(kind, policy, o) {
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -312,12 +311,12 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
-// policyOrTargetOmitsNamespace reports whether a policy or its target o omits
+// omitsNamespace reports whether a policy or its target o omits
 // metadata.namespace. If so, the two may be in the same namespace once applied,
 // because kubectl then supplies the namespace. kind and policy are the policy's
 // kind and name.
-func (l *linter) policyOrTargetOmitsNamespace(kind, policy string, o istio.Object) bool {
-	return l.manifests.HasObjectWithoutNamespace(kind, policy) || l.manifests.HasObjectWithoutNamespace(o.Kind, o.Name)
+func (l *linter) omitsNamespace(kind, policy string, o istio.Object) bool {
+	return l.manifests.HasUnnamespaced(kind, policy) || l.manifests.HasUnnamespaced(o.Kind, o.Name)
 }
 
 // targetsIngressGateway reports whether the targetRefs of p include an ingress
@@ -326,7 +325,7 @@ func (l *linter) policyOrTargetOmitsNamespace(kind, policy string, o istio.Objec
 // because policies for a waypoint usually target Services instead.
 func (p *lintedPolicy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
-		slices.ContainsFunc(p.targetsItAlwaysAppliesTo, func(t manifest.Target) bool { return t.Workload != nil })
+		slices.ContainsFunc(p.certainTargets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // checkTargetedServicePorts checks p against the ports of the Services that it
@@ -338,8 +337,8 @@ func (l *linter) checkTargetedServicePorts(p *lintedPolicy) {
 			continue
 		}
 		l.checkServicePorts(p, s)
-		if !l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
-			l.checkForHTTPRulesOnTCPPorts(p, s)
+		if !l.hasFinding(p, "l7-on-tcp-port") {
+			l.checkTCPPorts(p, s)
 		}
 	}
 }
@@ -353,7 +352,7 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 	for _, port := range s.Ports {
 		existing = append(existing, strconv.Itoa(int(port.Number)))
 	}
-	for _, t := range l.attributeConstraintsOfPolicy(p) {
+	for _, t := range l.constraints(p) {
 		if t.Attribute.Kind != dnf.Port {
 			continue
 		}
@@ -362,9 +361,9 @@ func (l *linter) checkServicePorts(p *lintedPolicy, s *istio.Service) {
 				x := lintedPolicyValue{p, v, field, not, nil}
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
 					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "),
-					x.describeEffectOfUnmatchableValue())
+					x.unmatchableEffect())
 				if servicePort := l.servicePortForPodPort(s, v); servicePort != "" {
-					x.addFindingWithReplacement(l, "port-not-of-service", text, servicePort)
+					x.suggest(l, "port-not-of-service", text, servicePort)
 				} else {
 					x.reportFinding(l, "port-not-of-service", text, "use the Service port")
 				}
@@ -400,12 +399,12 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 	return out
 }
 
-// checkForHTTPRulesOnTCPPorts reports a rule of p that uses HTTP attributes and
-// also applies to a non-HTTP port of s.
-func (l *linter) checkForHTTPRulesOnTCPPorts(p *lintedPolicy, s *istio.Service) {
+// checkTCPPorts reports a rule of p that uses HTTP attributes and also applies
+// to a non-HTTP port of s.
+func (l *linter) checkTCPPorts(p *lintedPolicy, s *istio.Service) {
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return t.HTTPOnly })
+		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
@@ -421,10 +420,10 @@ func (l *linter) checkForHTTPRulesOnTCPPorts(p *lintedPolicy, s *istio.Service) 
 		t := &a.Constraints[http]
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotValuesFieldPath
+			field = t.NotValuesPath
 		}
 		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated",
-			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.FieldOrConditionName)
+			strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
 		if p.isAllow() {
 			l.reportFinding(p, "l7-on-tcp-port", field,
 				on+"; on that port the rule allows nothing, and connections are "+
@@ -462,11 +461,11 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 		// ztunnels, sidecars and gateways see the client's real address.
 		return
 	}
-	alreadyReported := l.policyHasFindingForLintRule(p, "ip-at-waypoint")
-	for _, t := range l.attributeConstraintsOfPolicy(p) {
+	alreadyReported := l.hasFinding(p, "ip-at-waypoint")
+	for _, t := range l.constraints(p) {
 		field := t.FieldPath
 		if len(t.Values) == 0 {
-			field = t.NotValuesFieldPath
+			field = t.NotValuesPath
 		}
 		switch t.Attribute.Kind {
 		case dnf.SourceIP:
@@ -483,12 +482,12 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 			l.reportFinding(p, "ip-at-waypoint", field,
 				fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
 					"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
-					"%s; gowaypoint uses the client pod's IP", t.FieldOrConditionName, effect),
+					"%s; gowaypoint uses the client pod's IP", t.Name, effect),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
 			if source := field[:strings.LastIndexByte(field, '.')+
-				1]; slices.ContainsFunc(l.attributeConstraintsOfPolicy(p), func(o dnf.AttributeConstraint) bool {
+				1]; slices.ContainsFunc(l.constraints(p), func(o dnf.Constraint) bool {
 				return len(o.Values) > 0 &&
 					(o.FieldPath == source+"principals" || o.FieldPath == source+"serviceAccounts")
 			}) {
@@ -499,7 +498,7 @@ func (l *linter) checkClientAddresses(p *lintedPolicy) {
 			l.reportFinding(p, "forwarded-address", field,
 				fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
 					"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
-					t.FieldOrConditionName),
+					t.Name),
 				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
 					"in GOWAYPOINT_TRUSTED_GATEWAYS")
 		}
@@ -544,15 +543,15 @@ func (l *linter) checkCustomAction(p *lintedPolicy) {
 			}
 		}
 	}
-	for _, t := range l.attributeConstraintsOfPolicy(p) {
+	for _, t := range l.constraints(p) {
 		if k := t.Attribute.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
 			field := t.FieldPath
 			if len(t.Values) == 0 {
-				field = t.NotValuesFieldPath
+				field = t.NotValuesPath
 			}
 			l.reportFinding(p, "custom-field", field,
 				fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
-					"rules are evaluated before the client is authenticated", t.FieldOrConditionName),
+					"rules are evaluated before the client is authenticated", t.Name),
 				"match on the operation, IP address or a header, and let the provider check the identity")
 		}
 	}
@@ -581,7 +580,7 @@ func (l *linter) checkProviderConflicts() {
 		for _, p := range own {
 			mine := p.Spec.GetProvider().GetName()
 			i := slices.IndexFunc(all, func(o *lintedPolicy) bool {
-				return o.Spec.GetProvider().GetName() != mine && (p.targetsAreSubsetOf(o) || o.targetsAreSubsetOf(p))
+				return o.Spec.GetProvider().GetName() != mine && (p.targetsWithin(o) || o.targetsWithin(p))
 			})
 			if i >= 0 {
 				l.reportFinding(p, "custom-providers", "spec.provider.name",
@@ -595,23 +594,23 @@ func (l *linter) checkProviderConflicts() {
 	}
 }
 
-// checkTrustDomainInZtunnelPolicy reports cluster.local principals in a policy
-// that only ztunnel enforces, if the mesh has a different trust domain. Envoy
+// checkZtunnelTrustDomain reports cluster.local principals in a policy that
+// only ztunnel enforces, if the mesh has a different trust domain. Envoy
 // receives such principals expanded to all of the mesh's trust domains, but
 // ztunnel receives them as written.
-func (l *linter) checkTrustDomainInZtunnelPolicy(p *lintedPolicy, e *istio.Enforcement) {
+func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) {
 	domain := l.manifests.TrustDomains()[0]
 	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
 		return
 	}
-	for _, t := range l.attributeConstraintsOfPolicy(p) {
+	for _, t := range l.constraints(p) {
 		if canonicalFieldName(&t) != "principals" {
 			continue
 		}
 		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
 				x := lintedPolicyValue{p, value, field, false, nil}
-				x.addFindingWithReplacement(l, "foreign-domain-at-ztunnel",
+				x.suggest(l, "foreign-domain-at-ztunnel",
 					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
 						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
 					domain+"/"+rest)
@@ -630,8 +629,8 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	labels := p.Spec.GetSelector().GetMatchLabels()
 	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.manifests.RootNamespace() &&
 		len(l.manifests.Workloads(p.Namespace)) == 0 &&
-		l.manifests.NamespaceDataplaneMode(p.Namespace) == istio.Ambient &&
-		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectorMatchesGatewayPods(p.Namespace, labels)
+		l.manifests.DataplaneMode(p.Namespace) == istio.Ambient &&
+		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectsGateway(p.Namespace, labels)
 }
 
 // checkIstiodAcceptsPolicies validates the annotations of each policy and
@@ -648,7 +647,7 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 		}
 		for _, name := range p.disabledLintRules {
 			if !slices.ContainsFunc(known, func(r RuleDefinition) bool { return r.ID == name }) {
-				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableLintRulesAnnotation+"]",
+				l.reportFinding(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]",
 					fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
 						"--rules\" to list the rules")
 			}
@@ -657,7 +656,7 @@ func (l *linter) checkIstiodAcceptsPolicies() {
 			continue // already has a more specific error
 		}
 		one := p.Policy.Policy
-		t := l.dummyProxyForCompilingRules()
+		t := l.dummyProxy()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
 		// Waypoints do not enforce this policy, but the same API validation
 		// applies.

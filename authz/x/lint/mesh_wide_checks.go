@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// findMeshWideAllowAllRule returns the index of a rule with which p allows
-// every request in the whole mesh or at all waypoints. It returns -1 if there
-// is no such rule.
-func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
+// findMeshAllowAll returns the index of a rule with which p allows every
+// request in the whole mesh or at all waypoints. It returns -1 if there is no
+// such rule.
+func (l *linter) findMeshAllowAll(p *lintedPolicy) int {
 	forClass := slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
 	})
@@ -33,7 +33,7 @@ func (l *linter) findMeshWideAllowAllRule(p *lintedPolicy) int {
 // isRestrictiveConstraint reports whether the policy field t is a real
 // restriction. It returns false if every HTTP request satisfies the field, as
 // with methods: ["*"] or paths: ["/*"].
-func isRestrictiveConstraint(t dnf.AttributeConstraint) bool {
+func isRestrictiveConstraint(t dnf.Constraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
 	return !always || len(t.NotValues) > 0 ||
@@ -43,7 +43,7 @@ func isRestrictiveConstraint(t dnf.AttributeConstraint) bool {
 // checkMeshWideAllowAll reports a root namespace policy that allows every
 // request and so makes other ALLOW policies ineffective.
 func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
-	rule := l.findMeshWideAllowAllRule(p)
+	rule := l.findMeshAllowAll(p)
 	if rule < 0 {
 		return
 	}
@@ -57,18 +57,18 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
 }
 
-// checkL7DenyOnSidecarTCPPorts reports a DENY rule with HTTP attributes in a
-// policy without targetRefs if the sidecars that enforce it also serve a TCP
-// port. istiod drops the HTTP attributes on that port, so the rule denies more
-// than it appears to.
-func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
-	if !p.isDeny() || len(p.targetRefs) > 0 || l.policyHasFindingForLintRule(p, "l7-on-tcp-port") {
+// checkSidecarTCPDeny reports a DENY rule with HTTP attributes in a policy
+// without targetRefs if the sidecars that enforce it also serve a TCP port.
+// istiod drops the HTTP attributes on that port, so the rule denies more than
+// it appears to.
+func (l *linter) checkSidecarTCPDeny(p *lintedPolicy) {
+	if !p.isDeny() || len(p.targetRefs) > 0 || l.hasFinding(p, "l7-on-tcp-port") {
 		return
 	}
 	var ports map[string][]string
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return t.HTTPOnly })
+		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
@@ -85,9 +85,9 @@ func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
 			t, effect := &a.Constraints[http], "denies every connection"
 			field := t.FieldPath
 			if len(t.Values) == 0 {
-				field = t.NotValuesFieldPath
+				field = t.NotValuesPath
 			}
-			if slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool {
+			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
 				return !t.HTTPOnly && t.Attribute.Kind != dnf.Port
 			}) {
 				effect = "denies every connection that matches its other conditions"
@@ -95,7 +95,7 @@ func (l *linter) checkL7DenyOnSidecarTCPPorts(p *lintedPolicy) {
 			l.reportFinding(p, "l7-on-tcp-port", field,
 				fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
 					"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
-					t.FieldOrConditionName, effect),
+					t.Name, effect),
 				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 			return
@@ -116,7 +116,7 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 		pods := l.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)
 		if len(pods) == 0 {
 			pods = []*istio.Workload{
-				{Namespace: s.Namespace, Labels: s.Selector, Mode: l.manifests.NamespaceDataplaneMode(s.Namespace)},
+				{Namespace: s.Namespace, Labels: s.Selector, Mode: l.manifests.DataplaneMode(s.Namespace)},
 			}
 		}
 		name := s.Object.String()

@@ -13,28 +13,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A policyRuleComparer proves facts about pairs of policy rules or values
-// without trying all requests. For example, it proves that one rule matches
-// every request that another matches, or that no request matches both. A false
-// result always means "not proved", not "disproved".
-type policyRuleComparer struct {
+// A ruleComparer proves facts about pairs of policy rules or values without
+// trying all requests. For example, it proves that one rule matches every
+// request that another matches, or that no request matches both. A false result
+// always means "not proved", not "disproved".
+type ruleComparer struct {
 	target       istio.Target
 	matcherCache map[string]dnf.Matcher
 }
 
-// maxCachedMatchers limits the number of compiled matchers that a
-// policyRuleComparer caches. A small cache is enough because policies that are
-// compared with each other are adjacent in the input.
+// maxCachedMatchers limits the number of compiled matchers that a ruleComparer
+// caches. A small cache is enough because policies that are compared with each
+// other are adjacent in the input.
 const maxCachedMatchers = 2000
 
-func newRuleOverlapAnalyzer(t istio.Target) policyRuleComparer {
-	return policyRuleComparer{t, map[string]dnf.Matcher{}}
+func newRuleOverlapAnalyzer(t istio.Target) ruleComparer {
+	return ruleComparer{t, map[string]dnf.Matcher{}}
 }
 
 // ruleSubsumes reports whether the policy rule a matches every request that the
 // rule b matches. Each rule is given as one combination of its "from" and "to"
 // entries.
-func (pr policyRuleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
+func (pr ruleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 	for i := range a.Constraints {
 		if !pr.ruleImpliesConstraint(&a.Constraints[i], a, b) {
 			return false
@@ -46,19 +46,18 @@ func (pr policyRuleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 // ruleImpliesConstraint reports whether every request that matches rule b also
 // satisfies the field t of another rule. For example, a rule with paths:
 // ["/api/v1"] implies the field paths: ["/api/*"]. Rule a contains t.
-func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
-	if len(t.Values) > 0 && !pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
+func (pr ruleComparer) ruleImpliesConstraint(t *dnf.Constraint, a, b *dnf.ExpandedRule) bool {
+	if len(t.Values) > 0 && !pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 &&
 			allMatch(o.Values, func(v string) bool { return pr.fieldPatternsCoverValue(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
-		return pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
-			if canCompareFieldsAsStrings(t, o, a, b) &&
-				anyMatch(o.NotValues, func(v string) bool {
-					return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
-				}) {
+		return pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
+			if comparableAsStrings(t, o, a, b) && anyMatch(o.NotValues, func(v string) bool {
+				return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
+			}) {
 				return true
 			}
 			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
@@ -67,8 +66,8 @@ func (pr policyRuleComparer) ruleImpliesConstraint(t *dnf.AttributeConstraint, a
 	})
 }
 
-func (pr policyRuleComparer) ruleHasMatchingConstraint(
-	b *dnf.ExpandedRule, d dnf.RequestAttribute, f func(*dnf.AttributeConstraint) bool,
+func (pr ruleComparer) hasConstraint(
+	b *dnf.ExpandedRule, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
 ) bool {
 	for i := range b.Constraints {
 		if o := &b.Constraints[i]; o.Attribute == d && f(o) {
@@ -83,10 +82,10 @@ func (pr policyRuleComparer) ruleHasMatchingConstraint(
 // includes "/api/v1".
 //
 // Rule a contains t, field o contains v, and rule b contains o.
-func (pr policyRuleComparer) fieldPatternsCoverValue(
-	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, v string,
+func (pr ruleComparer) fieldPatternsCoverValue(
+	t *dnf.Constraint, a *dnf.ExpandedRule, o *dnf.Constraint, b *dnf.ExpandedRule, v string,
 ) bool {
-	if canCompareFieldsAsStrings(t, o, a, b) {
+	if comparableAsStrings(t, o, a, b) {
 		if anyMatch(t.Values, func(mine string) bool { return pr.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
@@ -95,10 +94,10 @@ func (pr policyRuleComparer) fieldPatternsCoverValue(
 			return false // the values are literal and differ
 		}
 	}
-	if r := pr.buildRequestsMatchingValue(o, v); r != nil {
+	if r := pr.requestsMatching(o, v); r != nil {
 		only := *t
 		only.NotValues = nil
-		return pr.countMatchingRequests(only, a, r) == len(r)
+		return pr.countMatches(only, a, r) == len(r)
 	}
 	if t.Attribute.Kind != dnf.Source {
 		return false
@@ -130,28 +129,26 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 // excludes no request that matches paths: ["/api"].
 //
 // The value n is in field t of rule a, and v is in field o of rule b.
-func (pr policyRuleComparer) valueIsDisjointFromExclusion(
-	t *dnf.AttributeConstraint, a *dnf.ExpandedRule, o *dnf.AttributeConstraint, b *dnf.ExpandedRule, n, v string,
+func (pr ruleComparer) valueIsDisjointFromExclusion(
+	t *dnf.Constraint, a *dnf.ExpandedRule, o *dnf.Constraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
-	if r := pr.buildRequestsMatchingValue(o, v); r != nil {
+	if r := pr.requestsMatching(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
-		return pr.countMatchingRequests(only, a, r) == 0
+		return pr.countMatches(only, a, r) == 0
 	}
-	return canCompareFieldsAsStrings(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
+	return comparableAsStrings(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
-// countMatchingRequests returns how many of the requests satisfy the single
-// policy field t, such as a list of paths. It returns -1 if the field cannot be
-// compiled. Rule a contains t, and supplies the policy's namespace.
-func (pr policyRuleComparer) countMatchingRequests(
-	t dnf.AttributeConstraint, a *dnf.ExpandedRule, requests []*authz.Request,
-) int {
-	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.FieldOrConditionName, t.Values, t.NotValues)
+// countMatches returns how many of the requests satisfy the single policy field
+// t, such as a list of paths. It returns -1 if the field cannot be compiled.
+// Rule a contains t, and supplies the policy's namespace.
+func (pr ruleComparer) countMatches(t dnf.Constraint, a *dnf.ExpandedRule, requests []*authz.Request) int {
+	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
 	if !known {
 		var err error
-		if m, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, a.Policy().Namespace, pr.target); err != nil {
+		if m, err = dnf.CompileConstraints([]dnf.Constraint{t}, a.Policy().Namespace, pr.target); err != nil {
 			return -1
 		}
 		if len(pr.matcherCache) >= maxCachedMatchers {
@@ -170,8 +167,8 @@ func (pr policyRuleComparer) countMatchingRequests(
 
 // canonicalFieldName returns the name of t, with condition keys mapped to the
 // equivalent source field. For example, source.principal becomes "principals".
-func canonicalFieldName(t *dnf.AttributeConstraint) string {
-	switch t.FieldOrConditionName {
+func canonicalFieldName(t *dnf.Constraint) string {
+	switch t.Name {
 	case "source.principal":
 		return "principals"
 	case "source.namespace":
@@ -183,21 +180,21 @@ func canonicalFieldName(t *dnf.AttributeConstraint) string {
 	case "request.auth.principal":
 		return "requestPrincipals"
 	}
-	return t.FieldOrConditionName
+	return t.Name
 }
 
-// canCompareFieldsAsStrings reports whether the values of the policy fields t
-// and o can be compared as strings. For example, two paths fields can be
-// compared, but principals and namespaces cannot. Rule a contains t, and rule b
-// contains o.
-func canCompareFieldsAsStrings(t, o *dnf.AttributeConstraint, a, b *dnf.ExpandedRule) bool {
+// comparableAsStrings reports whether the values of the policy fields t and o
+// can be compared as strings. For example, two paths fields can be compared,
+// but principals and namespaces cannot. Rule a contains t, and rule b contains
+// o.
+func comparableAsStrings(t, o *dnf.Constraint, a, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalFieldName(t) == canonicalFieldName(o) &&
 			(canonicalFieldName(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
 	case dnf.Path, dnf.Method, dnf.Host:
 		// Unlike paths, request.headers[:path] includes the query string.
-		return t.FieldOrConditionName == o.FieldOrConditionName
+		return t.Name == o.Name
 	}
 	return true
 }
@@ -212,15 +209,15 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 	return true
 }
 
-// buildRequestsMatchingValue returns example requests that match the value v of
-// the policy field t. For example, it returns a POST request if t is methods
-// and v is "POST". A principal yields one request for each trust domain of the
-// mesh, because it matches all of them.
+// requestsMatching returns example requests that match the value v of the
+// policy field t. For example, it returns a POST request if t is methods and v
+// is "POST". A principal yields one request for each trust domain of the mesh,
+// because it matches all of them.
 //
 // The result is nil if v contains a wildcard, or if the matching values cannot
 // be listed for another reason. For example, a path matches with any query
 // string.
-func (pr policyRuleComparer) buildRequestsMatchingValue(t *dnf.AttributeConstraint, v string) []*authz.Request {
+func (pr ruleComparer) requestsMatching(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
@@ -229,7 +226,7 @@ func (pr policyRuleComparer) buildRequestsMatchingValue(t *dnf.AttributeConstrai
 	switch canonicalFieldName(t) {
 	case "principals":
 		queries = nil
-		for _, id := range pr.expandPrincipalToAllTrustDomains(v) {
+		for _, id := range pr.expandTrustDomains(v) {
 			q.ClientIdentity = id
 			queries = append(queries, q)
 		}
@@ -257,12 +254,11 @@ func (pr policyRuleComparer) buildRequestsMatchingValue(t *dnf.AttributeConstrai
 	return out
 }
 
-// expandPrincipalToAllTrustDomains returns one copy of the principal v for each
-// trust domain of the mesh, with the trust domain replaced. Like istiod, it
-// expands only principals of the form domain/ns/namespace/sa/account, where the
-// domain is cluster.local or one of the mesh's. Other values are returned
-// unchanged.
-func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string {
+// expandTrustDomains returns one copy of the principal v for each trust domain
+// of the mesh, with the trust domain replaced. Like istiod, it expands only
+// principals of the form domain/ns/namespace/sa/account, where the domain is
+// cluster.local or one of the mesh's. Other values are returned unchanged.
+func (pr ruleComparer) expandTrustDomains(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
 		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
@@ -278,14 +274,14 @@ func (pr policyRuleComparer) expandPrincipalToAllTrustDomains(v string) []string
 	return out
 }
 
-// expandPrincipalOrServiceAccount expands v, a value of the policy field t, as
-// istiod would. A principal is repeated for each trust domain of the mesh, and
-// a service account without a namespace gets the given one. Other values are
-// returned unchanged.
-func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeConstraint, v, namespace string) []string {
+// expandIdentity expands v, a value of the policy field t, as istiod would. A
+// principal is repeated for each trust domain of the mesh, and a service
+// account without a namespace gets the given one. Other values are returned
+// unchanged.
+func (pr ruleComparer) expandIdentity(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":
-		return pr.expandPrincipalToAllTrustDomains(v)
+		return pr.expandTrustDomains(v)
 	case "serviceAccounts":
 		if !strings.Contains(v, "/") {
 			v = namespace + "/" + v
@@ -298,12 +294,10 @@ func (pr policyRuleComparer) expandPrincipalOrServiceAccount(t *dnf.AttributeCon
 // the value y matches. For example, "/api/*" subsumes "/api/v1".
 //
 // t and o are the fields that contain x and y. The fields must use the same
-// value format, as checked by canCompareFieldsAsStrings.
-func (pr policyRuleComparer) valueSubsumes(
-	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
-) bool {
-	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
+// value format, as checked by comparableAsStrings.
+func (pr ruleComparer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.expandIdentity(o, y, namespace), func(w string) bool {
+		return anyMatch(pr.expandIdentity(t, x, namespace), func(v string) bool {
 			return patternSubsumes(t.Attribute, v, w)
 		})
 	})
@@ -313,12 +307,10 @@ func (pr policyRuleComparer) valueSubsumes(
 // x and y. For example, "/api/*" and "/admin" are disjoint.
 //
 // t and o are the fields that contain x and y. The fields must use the same
-// value format, as checked by canCompareFieldsAsStrings.
-func (pr policyRuleComparer) valuesDisjoint(
-	t *dnf.AttributeConstraint, x string, o *dnf.AttributeConstraint, y, namespace string,
-) bool {
-	return allMatch(pr.expandPrincipalOrServiceAccount(o, y, namespace), func(w string) bool {
-		return allMatch(pr.expandPrincipalOrServiceAccount(t, x, namespace), func(v string) bool {
+// value format, as checked by comparableAsStrings.
+func (pr ruleComparer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(pr.expandIdentity(o, y, namespace), func(w string) bool {
+		return allMatch(pr.expandIdentity(t, x, namespace), func(v string) bool {
 			return patternsDisjoint(t.Attribute, v, w)
 		})
 	})

@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// TestRuleOverlapAnalysisHasNoFalsePositives verifies that policyRuleComparer
-// never claims a false relation between two random policy rules. It evaluates
+// TestRuleOverlapAnalysisHasNoFalsePositives verifies that ruleComparer never
+// claims a false relation between two random policy rules. It evaluates
 // requests that are generated from the values in the rules. If one rule is said
 // to cover another, it must match every request that the other matches. A rule
 // that is said to be contradictory must match no request.
@@ -44,7 +44,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			continue
 		}
 		found, err := witness.Generate([]istio.Policy{p},
-			witness.Options{MeshAndProtocolSettings: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
+			witness.Options{Settings: pr.target, PathOptions: pathnorm.Base, MaxRequests: 3000})
 		if err != nil {
 			// The rule combines incompatible ways of specifying identities.
 			continue

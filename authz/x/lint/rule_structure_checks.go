@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// checkYAMLLayoutOfRules runs the lint checks that concern the layout of each
-// policy's rules, as opposed to individual values. One example is a rule that
-// an extra YAML dash has split in two.
-func (l *linter) checkYAMLLayoutOfRules() {
+// checkLayout runs the lint checks that concern the layout of each policy's
+// rules, as opposed to individual values. One example is a rule that an extra
+// YAML dash has split in two.
+func (l *linter) checkLayout() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
 		if len(rules) == 0 && !p.isAllow() {
@@ -25,12 +25,12 @@ func (l *linter) checkYAMLLayoutOfRules() {
 		l.checkAction(p)
 		l.checkAccidentallySplitRules(p)
 		for i := range rules {
-			l.warnIfAllowRuleIsOnlyNegations(p, i)
+			l.checkNegations(p, i)
 		}
 		l.checkUnmatchableRules(p)
 	}
-	if !l.isVerifyingSuggestedFix {
-		l.warnIfSourceAndOperationAreSplit()
+	if !l.verifyingFix {
+		l.checkSplitRule()
 	}
 }
 
@@ -62,10 +62,10 @@ func (p *lintedPolicy) isNamedLikeDenyPolicy() bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
 	}
 	negative := slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
-		return slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool { return len(t.NotValues) > 0 })
+		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
 	})
 	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
-		return listSectionsPresentInRule(r) == ""
+		return ruleSections(r) == ""
 	})
 	return has("deny block forbid reject") && (negative || everything ||
 		!has("allow except but unless only other others rest default all non not no without cross external outside "+
@@ -78,7 +78,7 @@ func (p *lintedPolicy) isNamedLikeDenyPolicy() bool {
 func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
-		first, second := listSectionsPresentInRule(rules[i]), listSectionsPresentInRule(rules[i+1])
+		first, second := ruleSections(rules[i]), ruleSections(rules[i+1])
 		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool {
 			return slices.Contains(strings.Fields(first), part)
 		}) {
@@ -94,7 +94,7 @@ func (l *linter) checkAccidentallySplitRules(p *lintedPolicy) {
 		}
 		l.reportFinding(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
 			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
-				p.describeRuleLackingFromOrTo(first), i+1, p.describeRuleLackingFromOrTo(second)),
+				p.describePartialRule(first), i+1, p.describePartialRule(second)),
 			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
 				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
@@ -141,11 +141,11 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	})
 }
 
-// describeRuleLackingFromOrTo returns a phrase for a lint message about a rule
-// of p that lacks some of the sections "from", "to" and "when". parts names the
+// describePartialRule returns a phrase for a lint message about a rule of p
+// that lacks some of the sections "from", "to" and "when". parts names the
 // sections that the rule does have. An example result is `has only "from", so
 // it allows every request from these clients`.
-func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
+func (p *lintedPolicy) describePartialRule(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
 		verb = "matches"
@@ -164,9 +164,9 @@ func (p *lintedPolicy) describeRuleLackingFromOrTo(parts string) string {
 		"checking the conditions of the other rule"
 }
 
-// listSectionsPresentInRule returns which of "from", "to" and "when" r has,
-// separated by spaces.
-func listSectionsPresentInRule(r *securityv1beta1.Rule) string {
+// ruleSections returns which of "from", "to" and "when" r has, separated by
+// spaces.
+func ruleSections(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
 		out = append(out, "from")
@@ -180,36 +180,35 @@ func listSectionsPresentInRule(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// warnIfAllowRuleIsOnlyNegations reports rule i of the ALLOW policy p if the
-// rule can match through negative fields only, such as notPaths, without any
-// positive field.
-func (l *linter) warnIfAllowRuleIsOnlyNegations(p *lintedPolicy, i int) {
+// checkNegations reports rule i of the ALLOW policy p if the rule can match
+// through negative fields only, such as notPaths, without any positive field.
+func (l *linter) checkNegations(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
 	}
 	for _, a := range p.expandedRules {
 		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
-			func(t dnf.AttributeConstraint) bool {
+			func(t dnf.Constraint) bool {
 				return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"})
 			}) {
 			// Negating "*" requires that the token or header is absent, which
 			// counts as a positive condition.
 			continue
 		}
-		if !slices.ContainsFunc(a.Constraints, func(t dnf.AttributeConstraint) bool {
+		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
 			return !p.alsoMatchesExcludedValues(&t)
 		}) {
 			continue
 		}
 		var names []string
 		for _, t := range a.Constraints {
-			name := t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
+			name := t.NotValuesPath[strings.LastIndexByte(t.NotValuesPath, '.')+1:]
 			if name == "notValues" {
-				name += " of " + t.FieldOrConditionName
+				name += " of " + t.Name
 			}
 			names = append(names, name)
 		}
-		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotValuesFieldPath,
+		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotValuesPath,
 			fmt.Sprintf("the rule has only negative fields (%s), so "+
 				"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
@@ -221,10 +220,10 @@ func (l *linter) warnIfAllowRuleIsOnlyNegations(p *lintedPolicy, i int) {
 // every value that its field t excludes. For example, it returns true if t is
 // notPaths: ["/admin"] and a rule of p has paths: ["/admin"]. The author has
 // then considered both cases.
-func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.AttributeConstraint) bool {
+func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
-			return slices.ContainsFunc(a.Constraints, func(o dnf.AttributeConstraint) bool {
+			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
 				return o.Attribute == t.Attribute && slices.Contains(o.Values, v)
 			})
 		})
@@ -234,12 +233,12 @@ func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.AttributeConstraint) boo
 // checkUnmatchableRules adds a finding for each combination of "from" and "to"
 // entries in the rules of p that no request can match.
 func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
-	pr := newRuleOverlapAnalyzer(l.dummyProxyForCompilingRules())
+	pr := newRuleOverlapAnalyzer(l.dummyProxy())
 	for i := range p.expandedRules {
 		a := &p.expandedRules[i]
 		if reason, field := pr.findContradiction(a); reason != "" {
 			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
-				p.describeEffectOfUnmatchableRule()), "remove one of the conflicting "+
+				p.unmatchableEffect()), "remove one of the conflicting "+
 				"conditions, or the whole rule")
 		}
 	}
@@ -248,7 +247,7 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 // findContradiction returns the reason why no request can match the policy rule
 // a, and the field that causes the contradiction. It returns empty strings if
 // it finds none.
-func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, field string) {
+func (pr ruleComparer) findContradiction(a *dnf.ExpandedRule) (reason, field string) {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
@@ -261,19 +260,19 @@ func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, fie
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return canCompareFieldsAsStrings(t, o, a, a) &&
+					return comparableAsStrings(t, o, a, a) &&
 						pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
 						pr.isValueExcluded(t, o, a, n, v)
 				})
 			})
 			if excluded && (isSingleValuedAttribute(t.Attribute) || i == j) && len(o.NotValues) > 0 {
-				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.FieldOrConditionName,
+				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name,
 					quoteList(t.Values),
-					negativeFieldName(o)), o.NotValuesFieldPath
+					negativeFieldName(o)), o.NotValuesPath
 			}
 			if j > i && len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) && pr.constraintsDisjoint(t, o, a) {
-				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.FieldOrConditionName,
-					quoteList(t.Values), o.FieldOrConditionName,
+				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name,
+					quoteList(t.Values), o.Name,
 					quoteList(o.Values)), o.FieldPath
 			}
 		}
@@ -281,8 +280,8 @@ func (pr policyRuleComparer) findContradiction(a *dnf.ExpandedRule) (reason, fie
 	return "", ""
 }
 
-func negativeFieldName(t *dnf.AttributeConstraint) string {
-	return t.NotValuesFieldPath[strings.LastIndexByte(t.NotValuesFieldPath, '.')+1:]
+func negativeFieldName(t *dnf.Constraint) string {
+	return t.NotValuesPath[strings.LastIndexByte(t.NotValuesPath, '.')+1:]
 }
 
 // isValueExcluded reports whether the exclusion n rules out every request that
@@ -292,35 +291,35 @@ func negativeFieldName(t *dnf.AttributeConstraint) string {
 //
 // t and o are the policy fields that contain v and n, and a is the rule that
 // contains both fields.
-func (pr policyRuleComparer) isValueExcluded(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule, n, v string) bool {
-	r := pr.buildRequestsMatchingValue(t, v)
+func (pr ruleComparer) isValueExcluded(t, o *dnf.Constraint, a *dnf.ExpandedRule, n, v string) bool {
+	r := pr.requestsMatching(t, v)
 	if r == nil {
 		return false
 	}
 	only := *o
 	only.Values, only.NotValues = []string{n}, nil
-	return pr.countMatchingRequests(only, a, r) == len(r)
+	return pr.countMatches(only, a, r) == len(r)
 }
 
 // constraintsDisjoint reports whether no request can satisfy both of the policy
 // fields t and o, as with paths: ["/a"] and paths: ["/b"]. Excluded values,
 // such as notPaths, are not considered.
-func (pr policyRuleComparer) constraintsDisjoint(t, o *dnf.AttributeConstraint, a *dnf.ExpandedRule) bool {
+func (pr ruleComparer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.ExpandedRule) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
-			if r := pr.buildRequestsMatchingValue(t, v); r != nil {
-				return pr.countMatchingRequests(dnf.AttributeConstraint{
-					FieldOrConditionName: o.FieldOrConditionName, Attribute: o.Attribute, Values: []string{w},
+			if r := pr.requestsMatching(t, v); r != nil {
+				return pr.countMatches(dnf.Constraint{
+					Name: o.Name, Attribute: o.Attribute, Values: []string{w},
 				},
 					a, r) == 0
 			}
-			if r := pr.buildRequestsMatchingValue(o, w); r != nil {
-				return pr.countMatchingRequests(dnf.AttributeConstraint{
-					FieldOrConditionName: t.FieldOrConditionName, Attribute: t.Attribute, Values: []string{v},
+			if r := pr.requestsMatching(o, w); r != nil {
+				return pr.countMatches(dnf.Constraint{
+					Name: t.Name, Attribute: t.Attribute, Values: []string{v},
 				},
 					a, r) == 0
 			}
-			return canCompareFieldsAsStrings(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+			return comparableAsStrings(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
@@ -332,8 +331,8 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	if len(values) < 2 {
 		return
 	}
-	var index wildcardAndCIDRIndex
-	places := map[policyValueIndexKey][]int{}
+	var index patternIndex
+	places := map[valueKey][]int{}
 	for i, v := range values {
 		if own, ok := index.addPolicyValue(d, v); ok {
 			places[own] = append(places[own], i)
@@ -341,7 +340,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
-		index.forEachPatternThatMayCover(d, v, func(k policyValueIndexKey) {
+		index.eachCandidate(d, v, func(k valueKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
@@ -363,51 +362,51 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, v
 	}
 }
 
-// warnIfSourceAndOperationAreSplit reports two ALLOW policies for the same
-// target if one restricts only the clients and the other only the operations.
-// ALLOW policies are combined with "or", so a request needs to satisfy only one
-// of the two restrictions.
-func (l *linter) warnIfSourceAndOperationAreSplit() {
+// checkSplitRule reports two ALLOW policies for the same target if one
+// restricts only the clients and the other only the operations. ALLOW policies
+// are combined with "or", so a request needs to satisfy only one of the two
+// restrictions.
+func (l *linter) checkSplitRule() {
 	const listed = 5 // maximum findings per policy
 	only := map[*sameScopePolicyGroup]map[string][]*lintedPolicy{}
 	for _, p := range l.policies {
-		mine := p.soleSectionUsedByRules()
+		mine := p.soleSection()
 		if !p.isAllow() || p.dryRun || mine == "" {
 			continue
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
 		reportCount := 0
-		for _, list := range l.findPoliciesWithSameOrWiderScope(p, p.keyForGroupingByAction) {
+		for _, list := range l.coveringPolicies(p, p.groupKey) {
 			if only[list] == nil {
 				only[list] = map[string][]*lintedPolicy{}
 				for _, o := range list.policies {
-					only[list][o.soleSectionUsedByRules()] = append(only[list][o.soleSectionUsedByRules()], o)
+					only[list][o.soleSection()] = append(only[list][o.soleSection()], o)
 				}
 			}
 			for _, o := range only[list][theirs] {
 				if reportCount == listed || o.positionInInput >= p.positionInInput {
 					break
 				}
-				if !p.targetsAreSubsetOf(o) {
+				if !p.targetsWithin(o) {
 					continue
 				}
 				reportCount++
 				l.reportFinding(p, "allow-policies-add-up", "spec.rules[0]",
 					fmt.Sprintf("a request only has to match one "+
-						"ALLOW policy: this one %s; %s %s", p.describeRuleLackingFromOrTo(mine), o.name(),
-						p.describeRuleLackingFromOrTo(theirs)),
+						"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(),
+						p.describePartialRule(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}
 	}
 }
 
-// soleSectionUsedByRules returns "from" or "to" if every rule of p has only
-// that section. Otherwise it returns "".
-func (p *lintedPolicy) soleSectionUsedByRules() string {
+// soleSection returns "from" or "to" if every rule of p has only that section.
+// Otherwise it returns "".
+func (p *lintedPolicy) soleSection() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {
-		switch has := listSectionsPresentInRule(r); {
+		switch has := ruleSections(r); {
 		case has != "from" && has != "to", out != "" && out != has:
 			return ""
 		default:

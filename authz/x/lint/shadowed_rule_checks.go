@@ -17,7 +17,7 @@ import (
 // reportRedundantPolicyRules reports policy rules that can never affect a
 // decision, because other rules already match all of their requests.
 func (l *linter) reportRedundantPolicyRules() {
-	pr := newRuleOverlapAnalyzer(l.dummyProxyForCompilingRules())
+	pr := newRuleOverlapAnalyzer(l.dummyProxy())
 	type ruleRef struct {
 		p    *lintedPolicy
 		rule int
@@ -34,7 +34,7 @@ func (l *linter) reportRedundantPolicyRules() {
 				continue
 			}
 			switch at := (ruleRef{p, rule}); {
-			case l.checkAllowRuleShadowedByDeny(pr, p, rule, ownAlternatives):
+			case l.checkShadowedAllow(pr, p, rule, ownAlternatives):
 			case l.checkShadowedRule(pr, i, rule, ownAlternatives):
 				isRedundant[at] = true
 			default:
@@ -43,15 +43,15 @@ func (l *linter) reportRedundantPolicyRules() {
 		}
 	}
 	for _, at := range open {
-		if l.generatedSampleRequestCount > maxGeneratedRequestSamples {
+		if l.sampleCount > maxGeneratedRequestSamples {
 			break
 		}
-		l.warnIfSamplesShowRuleRedundant(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
+		l.checkRedundantBySampling(pr, at.p, at.rule, func(p *lintedPolicy, rule int) bool {
 			return isRedundant[ruleRef{p, rule}]
 		})
 	}
 	// Release the samples, which are large.
-	l.generatedRequestCache = map[string]*ruleRedundancyTester{}
+	l.requestCache = map[string]*ruleRedundancyTester{}
 }
 
 // ruleAlternatives returns the ways in which the rule of p with the given index
@@ -73,24 +73,22 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
 // The rule is rules[rule] of l.policies[index]. ownAlternatives lists its
 // combinations of one "from" and one "to" entry. Each combination must be fully
 // covered by a single other rule.
-func (l *linter) checkShadowedRule(
-	pr policyRuleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule,
-) bool {
+func (l *linter) checkShadowedRule(pr ruleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, p.keyForGroupingByAction, a) {
+		for _, b := range l.shadowCandidates(p, p.groupKey, a) {
 			o, j := b.containingPolicy, b.containingPolicy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
 			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.ExpandedRule, a) ||
-				later && o.targetsAreSubsetOf(p) && pr.ruleSubsumes(a, b.ExpandedRule) {
+				later && o.targetsWithin(p) && pr.ruleSubsumes(a, b.ExpandedRule) {
 				continue
 			}
 			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
 				found = o.name() + " " + found
 			}
-			opened = opened || o != p && l.findMeshWideAllowAllRule(o) >= 0
+			opened = opened || o != p && l.findMeshAllowAll(o) >= 0
 			apart, others = apart || l.policiesAreDeployedSeparately(p, o), others || o != p
 			break
 		}
@@ -136,12 +134,12 @@ func (l *linter) policiesAreDeployedSeparately(p, o *lintedPolicy) bool {
 		filepath.Dir(p.FieldLocation("").File) != filepath.Dir(o.FieldLocation("").File)
 }
 
-// checkAllowRuleShadowedByDeny adds a lint finding if an ALLOW rule has no
-// effect because DENY rules match all of its requests. It returns true in that
-// case. rule is the rule's index in p, and ownAlternatives lists the rule's
-// combinations of one "from" and one "to" entry.
-func (l *linter) checkAllowRuleShadowedByDeny(
-	pr policyRuleComparer, p *lintedPolicy, rule int, ownAlternatives []*dnf.ExpandedRule,
+// checkShadowedAllow adds a lint finding if an ALLOW rule has no effect because
+// DENY rules match all of its requests. It returns true in that case. rule is
+// the rule's index in p, and ownAlternatives lists the rule's combinations of
+// one "from" and one "to" entry.
+func (l *linter) checkShadowedAllow(
+	pr ruleComparer, p *lintedPolicy, rule int, ownAlternatives []*dnf.ExpandedRule,
 ) bool {
 	if !p.isAllow() {
 		return false
@@ -149,7 +147,7 @@ func (l *linter) checkAllowRuleShadowedByDeny(
 	by, apart := "", false
 	for _, a := range ownAlternatives {
 		found := ""
-		for _, b := range l.findRulesThatMayShadow(p, groupKeyOfEnforcedDenyPolicies, a) {
+		for _, b := range l.shadowCandidates(p, enforcedDenyKey, a) {
 			if pr.ruleSubsumes(b.ExpandedRule, a) {
 				found, apart = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex),
 					apart || l.policiesAreDeployedSeparately(p, b.containingPolicy)
@@ -197,29 +195,28 @@ type ruleRedundancyTester struct {
 	policyRuleMatchers []ruleMatcher
 }
 
-// findRulesThatMayShadow returns the rules that might match every request that
-// the given rule of p matches. The results are only candidates, and are in
-// input order. They belong to policies that apply to every proxy that p applies
-// to.
+// shadowCandidates returns the rules that might match every request that the
+// given rule of p matches. The results are only candidates, and are in input
+// order. They belong to policies that apply to every proxy that p applies to.
 //
 // kind selects the policies to search, such as enforced DENY policies. It must
-// be a result of buildKeyForGroupingByAction.
-func (l *linter) findRulesThatMayShadow(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []possiblyShadowingRule {
-	var out []possiblyShadowingRule
-	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, kind) {
-		if peers.cachedBroaderRuleFinder == nil {
-			peers.cachedBroaderRuleFinder = newBroaderRuleIndex(peers.policies)
+// be a result of actionKey.
+func (l *linter) shadowCandidates(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []shadowCandidate {
+	var out []shadowCandidate
+	for _, peers := range l.coveringPolicies(p, kind) {
+		if peers.finder == nil {
+			peers.finder = newBroaderRuleIndex(peers.policies)
 		}
-		for _, c := range peers.cachedBroaderRuleFinder.rulesThatMayShadow(a) {
-			if p.targetsAreSubsetOf(c.containingPolicy) {
+		for _, c := range peers.finder.rulesThatMayShadow(a) {
+			if p.targetsWithin(c.containingPolicy) {
 				out = append(out, c)
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b possiblyShadowingRule) int {
+	slices.SortStableFunc(out, func(a, b shadowCandidate) int {
 		return cmp.Compare(a.containingPolicy.positionInInput, b.containingPolicy.positionInInput)
 	})
-	return slices.CompactFunc(out, func(a, b possiblyShadowingRule) bool {
+	return slices.CompactFunc(out, func(a, b shadowCandidate) bool {
 		return a.ExpandedRule == b.ExpandedRule
 	})
 }
@@ -230,34 +227,34 @@ type ruleMatcher struct {
 	ruleIndex int
 }
 
-// warnIfSamplesShowRuleRedundant adds a lint finding if a rule of p appears to
-// be redundant when tested with generated requests. That is the case if every
+// checkRedundantBySampling adds a lint finding if a rule of p appears to be
+// redundant when tested with generated requests. That is the case if every
 // request that matches the rule also matches some other rule. rule is the
 // rule's index in p. Other rules do not count if isRedundant returns true for
 // them.
-func (l *linter) warnIfSamplesShowRuleRedundant(
-	pr policyRuleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
+func (l *linter) checkRedundantBySampling(
+	pr ruleComparer, p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) {
 	if l.severityByRule["perhaps-shadowed"] == "" {
 		return
 	}
-	members := l.policiesWithSameActionAndScope(p)
-	if members == nil || pr.canProveRuleIsNotRedundant(p, rule, members, isRedundant) {
+	members := l.siblingPolicies(p)
+	if members == nil || pr.provesNeeded(p, rule, members, isRedundant) {
 		return
 	}
 	// A small sample shows the effect of most rules. The others need a full
 	// search, and there is time for only a limited number of those.
-	c := l.generateRequestsFromPolicies(members, quickRequestSampleSize)
+	c := l.generateRequests(members, quickRequestSampleSize)
 	if c == nil {
 		return
 	}
-	if matters, _ := c.anyRequestMatchesOnlyThisRule(p, rule, isRedundant); matters {
+	if matters, _ := c.hasUniqueMatch(p, rule, isRedundant); matters {
 		return
 	}
-	if c = l.generateRequestsFromPolicies(members, fullRequestSampleSize); c == nil {
+	if c = l.generateRequests(members, fullRequestSampleSize); c == nil {
 		return
 	}
-	if matters, matched := c.anyRequestMatchesOnlyThisRule(p, rule, isRedundant); !matters && matched > 0 {
+	if matters, matched := c.hasUniqueMatch(p, rule, isRedundant); !matters && matched > 0 {
 		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
 			fmt.Sprintf("the rule may be redundant: "+
 				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
@@ -266,12 +263,12 @@ func (l *linter) warnIfSamplesShowRuleRedundant(
 	}
 }
 
-// anyRequestMatchesOnlyThisRule searches the generated requests for one that
-// matches rules[rule] of p and no other rule. It returns true if it finds one,
-// which proves that the rule is needed. Otherwise it returns false and the
-// number of requests that match the rule. Other rules do not count if
-// isRedundant returns true for them.
-func (c *ruleRedundancyTester) anyRequestMatchesOnlyThisRule(
+// hasUniqueMatch searches the generated requests for one that matches
+// rules[rule] of p and no other rule. It returns true if it finds one, which
+// proves that the rule is needed. Otherwise it returns false and the number of
+// requests that match the rule. Other rules do not count if isRedundant returns
+// true for them.
+func (c *ruleRedundancyTester) hasUniqueMatch(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
 	for _, r := range c.generatedRequests {
@@ -293,11 +290,11 @@ func (c *ruleRedundancyTester) anyRequestMatchesOnlyThisRule(
 	return false, matched
 }
 
-// canProveRuleIsNotRedundant reports whether part of rules[rule] of p overlaps
-// with no other rule, which proves that the rule is needed. A part is one
-// combination of a "from" and a "to" entry. The other rules are those of the
-// policies in members, except rules for which isRedundant returns true.
-func (pr policyRuleComparer) canProveRuleIsNotRedundant(
+// provesNeeded reports whether part of rules[rule] of p overlaps with no other
+// rule, which proves that the rule is needed. A part is one combination of a
+// "from" and a "to" entry. The other rules are those of the policies in
+// members, except rules for which isRedundant returns true.
+func (pr ruleComparer) provesNeeded(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
 	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.ExpandedRule) bool {
@@ -316,13 +313,13 @@ func (pr policyRuleComparer) canProveRuleIsNotRedundant(
 
 // noRequestMatchesBothRules reports whether a and b require different values
 // for some attribute, which proves that no request matches both.
-func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) bool {
+func (pr ruleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) bool {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
 		if !isSingleValuedAttribute(t.Attribute) || len(t.Values) == 0 {
 			continue
 		}
-		if pr.ruleHasMatchingConstraint(b, t.Attribute, func(o *dnf.AttributeConstraint) bool {
+		if pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
 			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				return allMatch(o.Values, func(w string) bool {
 					if t.Attribute.Kind == dnf.Source {
@@ -333,7 +330,7 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 							return true
 						}
 					}
-					return canCompareFieldsAsStrings(t, o, a, b) &&
+					return comparableAsStrings(t, o, a, b) &&
 						pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 				})
 			})
@@ -344,18 +341,18 @@ func (pr policyRuleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) b
 	return false
 }
 
-// policiesWithSameActionAndScope returns p and the other policies with the same
-// action that apply to every proxy that p applies to.
+// siblingPolicies returns p and the other policies with the same action that
+// apply to every proxy that p applies to.
 //
 // It returns nil if these policies have too few or too many rules to compare.
 // The total must be between 2 and maxComparedRuleAlternatives, where a rule
 // counts once for each combination of its "from" and "to" entries.
-func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy {
+func (l *linter) siblingPolicies(p *lintedPolicy) []*lintedPolicy {
 	var out []*lintedPolicy
 	alternatives := 0
-	for _, peers := range l.findPoliciesWithSameOrWiderScope(p, p.keyForGroupingByAction) {
+	for _, peers := range l.coveringPolicies(p, p.groupKey) {
 		for _, o := range peers.policies {
-			if !p.targetsAreSubsetOf(o) || slices.Contains(out, o) {
+			if !p.targetsWithin(o) || slices.Contains(out, o) {
 				continue
 			}
 			if alternatives += len(o.expandedRules); alternatives > maxComparedRuleAlternatives {
@@ -373,13 +370,13 @@ func (l *linter) policiesWithSameActionAndScope(p *lintedPolicy) []*lintedPolicy
 	return out
 }
 
-// generateRequestsFromPolicies generates up to limit test requests from the
-// paths, principals and other values in the policies in members. The result
-// also holds compiled matchers for the rules of those policies.
+// generateRequests generates up to limit test requests from the paths,
+// principals and other values in the policies in members. The result also holds
+// compiled matchers for the rules of those policies.
 //
 // It returns nil if the policies do not compile, or if the linter has already
 // requested more than maxGeneratedRequestSamples samples.
-func (l *linter) generateRequestsFromPolicies(members []*lintedPolicy, limit int) *ruleRedundancyTester {
+func (l *linter) generateRequests(members []*lintedPolicy, limit int) *ruleRedundancyTester {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy
 	for _, p := range members {
@@ -387,21 +384,21 @@ func (l *linter) generateRequestsFromPolicies(members []*lintedPolicy, limit int
 		indexes = strconv.AppendInt(append(indexes, ' '), int64(p.positionInInput), 10)
 	}
 	key := string(indexes)
-	if known, ok := l.generatedRequestCache[key]; ok {
+	if known, ok := l.requestCache[key]; ok {
 		return known
 	}
-	if len(l.generatedRequestCache) > maxCachedRequestSamples {
-		clear(l.generatedRequestCache)
+	if len(l.requestCache) > maxCachedRequestSamples {
+		clear(l.requestCache)
 	}
-	if l.generatedSampleRequestCount++; l.generatedSampleRequestCount > maxGeneratedRequestSamples {
+	if l.sampleCount++; l.sampleCount > maxGeneratedRequestSamples {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported
 	// elsewhere.
-	l.generatedRequestCache[key] = nil
+	l.requestCache[key] = nil
 	found, err := witness.Generate(same,
 		witness.Options{
-			MeshAndProtocolSettings: l.dummyProxyForCompilingRules(), PathOptions: l.pathNormalization,
+			Settings: l.dummyProxy(), PathOptions: l.pathNormalization,
 			MaxRequests: limit,
 		})
 	if err != nil {
@@ -414,12 +411,12 @@ func (l *linter) generateRequestsFromPolicies(members []*lintedPolicy, limit int
 		}
 	}
 	for _, a := range dnf.ExpandRules(same) {
-		m, err := a.CompileMatcher(l.dummyProxyForCompilingRules())
+		m, err := a.CompileMatcher(l.dummyProxy())
 		if err != nil {
 			return nil
 		}
 		c.policyRuleMatchers = append(c.policyRuleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
 	}
-	l.generatedRequestCache[key] = c
+	l.requestCache[key] = c
 	return c
 }

@@ -70,17 +70,16 @@ const maxSuggestedFixesToVerify = 2000
 // reported specifies whether the caller actually added a finding. If it is
 // false, proposeEdit does nothing.
 func (l *linter) proposeEdit(reported bool, p *lintedPolicy, field string, values ...string) {
-	if reported && !l.isVerifyingSuggestedFix {
+	if reported && !l.verifyingFix {
 		l.proposedEdits = append(l.proposedEdits,
 			unverifiedPolicyFix{len(l.findings) - 1, p, PolicyEdit{field, values}})
 	}
 }
 
-// verifyFixesAndAddToFindings checks each candidate fix that proposeEdit
-// recorded, up to maxSuggestedFixesToVerify. If a fix resolves its lint finding
-// and has no side effects, the fix is stored in that finding to be shown to the
-// user.
-func (l *linter) verifyFixesAndAddToFindings() {
+// attachFixes checks each candidate fix that proposeEdit recorded, up to
+// maxSuggestedFixesToVerify. If a fix resolves its lint finding and has no side
+// effects, the fix is stored in that finding to be shown to the user.
+func (l *linter) attachFixes() {
 	type place struct {
 		p    *lintedPolicy
 		rule int
@@ -105,7 +104,7 @@ func (l *linter) verifyFixesAndAddToFindings() {
 			after := lone.apply(before)
 			ok = after != nil &&
 				editStrictlyReducesFindings(f.RuleID, was[at], l.countFindingsForPolicySpec(o.policy, after)) &&
-				l.isFixFreeOfSideEffects(o, before, after)
+				l.isSafeFix(o, before, after)
 		}
 		if ok {
 			f.Fix, f.Hint, f.Edit = o.String(), "", &o.PolicyEdit
@@ -138,13 +137,13 @@ func (l *linter) countFindingsForPolicySpec(
 	as.Policy, as.hasErrorFinding = &object, false
 	as.expandedRules = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
-	one.isVerifyingSuggestedFix, one.manifestOfEachFinding = true, nil
-	one.policies, one.findings, one.reportedRulePolicyPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.verifyingFix, one.findingSources = true, nil
+	one.policies, one.findings, one.reportedPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
 	one.checkValues()
-	one.checkYAMLLayoutOfRules()
+	one.checkLayout()
 	one.checkTargetedServicePorts(&as)
 	if e := l.findPolicyEnforcers(&object.Policy); l.findPolicyEnforcers != nil {
-		one.checkTrustDomainInZtunnelPolicy(&as, &e)
+		one.checkZtunnelTrustDomain(&as, &e)
 	}
 	one.checkIstiodAcceptsPolicies()
 	out := map[string]int{}
@@ -156,21 +155,19 @@ func (l *linter) countFindingsForPolicySpec(
 	return out
 }
 
-// isFixFreeOfSideEffects reports whether the suggested fix o changes only the
-// decisions that it is meant to change. It evaluates generated requests against
-// the policy specs from before and after the edit. Every request whose decision
-// changes must involve the corrected value. If the edit removes a value or a
-// rule, no decision may change.
-func (l *linter) isFixFreeOfSideEffects(
-	o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy,
-) bool {
+// isSafeFix reports whether the suggested fix o changes only the decisions that
+// it is meant to change. It evaluates generated requests against the policy
+// specs from before and after the edit. Every request whose decision changes
+// must involve the corrected value. If the edit removes a value or a rule, no
+// decision may change.
+func (l *linter) isSafeFix(o *unverifiedPolicyFix, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	// Ignore errors in the values next to the edited one.
 	if len(o.ReplacementValues) > 0 && strings.HasSuffix(o.FieldPath, "]") {
 		lone := PolicyEdit{o.FieldPath, o.ReplacementValues}
 		before, lone.FieldPath = prunePolicyToSingleValue(o.policy.Spec, o.FieldPath)
 		after = lone.apply(before)
 	}
-	target := l.dummyProxyForCompilingRules()
+	target := l.dummyProxy()
 	object := istio.Object{Kind: "Service", Namespace: o.policy.Namespace, Name: "any"}
 	target.Objects = []istio.Object{object}
 	var chains [2]authz.Chain
@@ -192,12 +189,12 @@ func (l *linter) isFixFreeOfSideEffects(
 		}
 		both, chains[i] = append(both, p), chain
 	}
-	old, corrected, ok := l.compileValueBeforeAndAfterFix(o)
+	old, corrected, ok := l.compileFix(o)
 	if !ok {
 		return false
 	}
 	found, err := witness.Generate(both, witness.Options{
-		MeshAndProtocolSettings: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
+		Settings: target, PathOptions: l.pathNormalization, MaxRequests: quickRequestSampleSize * 5,
 	})
 	if err != nil {
 		return false
@@ -233,27 +230,26 @@ var neverMatchingRule = &securityv1beta1.Rule{
 // from its policy without changing any decision. It tests a sample of generated
 // requests, and takes the other policies for the same target into account.
 func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
-	members := l.policiesWithSameActionAndScope(o.policy)
+	members := l.siblingPolicies(o.policy)
 	if members == nil {
 		return false
 	}
-	c := l.generateRequestsFromPolicies(members, quickRequestSampleSize*5)
+	c := l.generateRequests(members, quickRequestSampleSize*5)
 	if c == nil {
 		return false
 	}
-	matters, _ := c.anyRequestMatchesOnlyThisRule(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	matters, _ := c.hasUniqueMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 
-// compileValueBeforeAndAfterFix compiles the policy value before and after the
-// suggested fix o. Each returned matcher reports whether a request matches that
-// version of the value. The result ok is false if the value cannot be found or
-// compiled.
-func (l *linter) compileValueBeforeAndAfterFix(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
+// compileFix compiles the policy value before and after the suggested fix o.
+// Each returned matcher reports whether a request matches that version of the
+// value. The result ok is false if the value cannot be found or compiled.
+func (l *linter) compileFix(o *unverifiedPolicyFix) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutTrailingIndex(o.FieldPath)
-	for _, t := range l.attributeConstraintsOfPolicy(o.policy) {
+	for _, t := range l.constraints(o.policy) {
 		values := t.Values
-		if t.NotValuesFieldPath == list {
+		if t.NotValuesPath == list {
 			values = t.NotValues
 		} else if t.FieldPath != list {
 			continue
@@ -266,16 +262,15 @@ func (l *linter) compileValueBeforeAndAfterFix(o *unverifiedPolicyFix) (old, cor
 		if t.Values, t.NotValues = values[at:at+1], nil; o.FieldPath == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
-		if old, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace,
-			l.dummyProxyForCompilingRules()); err != nil {
+		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace,
+			l.dummyProxy()); err != nil {
 			old = dnf.Matcher{} // istiod rejects the old value
 		}
 		if len(with) == 0 {
 			return old, old, true // no decision may change
 		}
 		t.Values = with
-		corrected, err = dnf.CompileConstraints([]dnf.AttributeConstraint{t}, o.policy.Namespace,
-			l.dummyProxyForCompilingRules())
+		corrected, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace, l.dummyProxy())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false

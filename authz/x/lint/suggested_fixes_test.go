@@ -164,10 +164,10 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChan
 		sides[i] = policydiff.PolicyRevision{Manifests: s, PathOptions: pathnorm.Base}
 	}
 	var out []policydiff.DecisionChange
-	for _, o := range proxypath.DestinationsAffectedByPolicies(sides[0].Manifests) {
+	for _, o := range proxypath.AffectedDestinations(sides[0].Manifests) {
 		for i := range sides {
-			sides[i].Options = proxypath.ClientAndDestinationOptions{
-				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipTargetNameCheck: true,
+			sides[i].Options = proxypath.Options{
+				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipNameCheck: true,
 			}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{MaxRequests: 2000})

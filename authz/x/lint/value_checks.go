@@ -14,7 +14,7 @@ import (
 // checkValues checks the individual values and value lists of every policy.
 func (l *linter) checkValues() {
 	for _, p := range l.policies {
-		for _, t := range l.attributeConstraintsOfPolicy(p) {
+		for _, t := range l.constraints(p) {
 			forEachValue(t, func(v, field string, not bool) {
 				others := t.Values
 				if not {
@@ -23,19 +23,19 @@ func (l *linter) checkValues() {
 				l.checkValue(t, lintedPolicyValue{p, v, field, not, others})
 			})
 			l.checkDuplicateValues(p, t.Attribute, t.Values, t.FieldPath)
-			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
+			l.checkDuplicateValues(p, t.Attribute, t.NotValues, t.NotValuesPath)
 			l.checkIPRanges(p, t.Attribute, t.Values, t.FieldPath)
-			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesFieldPath)
-			l.checkWholeValueListOfField(p, t)
+			l.checkIPRanges(p, t.Attribute, t.NotValues, t.NotValuesPath)
+			l.checkValueList(p, t)
 		}
 	}
 }
 
-func (l *linter) checkValue(t dnf.AttributeConstraint, x lintedPolicyValue) {
+func (l *linter) checkValue(t dnf.Constraint, x lintedPolicyValue) {
 	if x.value == "" {
 		return // reported by checkIstiodAcceptsPolicies
 	}
-	switch t.FieldOrConditionName {
+	switch t.Name {
 	case "principals", "source.principal":
 		l.checkPrincipal(x)
 	case "namespaces", "source.namespace":
@@ -73,20 +73,20 @@ func (x lintedPolicyValue) reportFinding(l *linter, rule, text, hint string) boo
 	return l.reportFinding(x.containingPolicy, rule, x.fieldPath, text, hint)
 }
 
-// addFindingWithReplacement adds a lint finding for the policy value x, with a
-// suggested fix that replaces x with the given values.
-func (x lintedPolicyValue) addFindingWithReplacement(l *linter, rule, text string, values ...string) {
+// suggest adds a lint finding for the policy value x, with a suggested fix that
+// replaces x with the given values.
+func (x lintedPolicyValue) suggest(l *linter, rule, text string, values ...string) {
 	edit := PolicyEdit{x.fieldPath, values}
 	l.proposeEdit(x.reportFinding(l, rule, text,
 		"did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
 		x.containingPolicy, x.fieldPath, values...)
 }
 
-// describeEffectOfUnmatchableValue returns the closing phrase of a lint message
-// about a policy value that can never match, such as "so this value allows
-// nothing". The phrase depends on the policy's action, and on whether the value
-// is in a negated field such as notPaths.
-func (x lintedPolicyValue) describeEffectOfUnmatchableValue() string {
+// unmatchableEffect returns the closing phrase of a lint message about a policy
+// value that can never match, such as "so this value allows nothing". The
+// phrase depends on the policy's action, and on whether the value is in a
+// negated field such as notPaths.
+func (x lintedPolicyValue) unmatchableEffect() string {
 	if x.inNegativeField {
 		return "so the exception has no effect"
 	}
@@ -118,13 +118,13 @@ func (l *linter) checkInnerWildcard(x lintedPolicyValue) bool {
 		return true
 	}
 	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
-		x.describeEffectOfUnmatchableValue())
+		x.unmatchableEffect())
 	if both {
 		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v,
-			x.describeEffectOfUnmatchableValue())
+			x.unmatchableEffect())
 	}
 	if as := wildcardPathToURITemplate(v); as != "" {
-		x.addFindingWithReplacement(l, "middle-wildcard", text, as)
+		x.suggest(l, "middle-wildcard", text, as)
 	} else {
 		x.reportFinding(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
 	}
@@ -160,7 +160,7 @@ var kubernetesNamePattern = lazyregexp.New(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`
 
 func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	v := x.value
-	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.describeEffectOfUnmatchableValue())
+	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.unmatchableEffect())
 	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" +
 		x.containingPolicy.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
@@ -168,20 +168,20 @@ func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	switch {
 	case address:
 		x.reportFinding(l, "principal-form",
-			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.describeEffectOfUnmatchableValue()),
+			fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.unmatchableEffect()),
 			"move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.addFindingWithReplacement(l, "principal-form",
+		x.suggest(l, "principal-form",
 			fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v,
-				x.describeEffectOfUnmatchableValue()),
+				x.unmatchableEffect()),
 			strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
 	case strings.HasPrefix(v, "system:serviceaccount:"):
 		if f := strings.Split(v, ":"); len(f) == 4 {
-			x.addFindingWithReplacement(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
+			x.suggest(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
 		} else {
 			x.reportFinding(l, "principal-form", never, form)
 		}
@@ -206,7 +206,7 @@ func (l *linter) checkPrincipal(x lintedPolicyValue) {
 	if strings.HasSuffix(v, "*") {
 		switch {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
-			x.addFindingWithReplacement(l, "principal-form", never,
+			x.suggest(l, "principal-form", never,
 				l.manifests.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
 			x.reportFinding(l, "wide-principal",
@@ -223,9 +223,9 @@ func (l *linter) checkPrincipal(x lintedPolicyValue) {
 		kubernetesNamePattern().MatchString(parts[2]) && kubernetesNamePattern().MatchString(parts[4]):
 		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
-		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local/"+v)
+		x.suggest(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
-		x.addFindingWithReplacement(l, "principal-form", never, "cluster.local"+v)
+		x.suggest(l, "principal-form", never, "cluster.local"+v)
 	case len(parts) == 2 && kubernetesNamePattern().MatchString(parts[0]) && kubernetesNamePattern().MatchString(parts[1]):
 		x.reportFinding(l, "principal-form", never,
 			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
@@ -249,9 +249,9 @@ func (l *linter) checkTrustDomain(x lintedPolicyValue, domain string) {
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.addFindingWithReplacement(l, "trust-domain",
+			x.suggest(l, "trust-domain",
 				fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
-					"only in a full principal, not in a prefix, %s", v, known[0], x.describeEffectOfUnmatchableValue()),
+					"only in a full principal, not in a prefix, %s", v, known[0], x.unmatchableEffect()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
 		return
@@ -267,10 +267,10 @@ func (l *linter) checkNamespace(x lintedPolicyValue) {
 	parts := strings.Split(v, "/")
 	switch {
 	case !kubernetesNamePattern().MatchString(v):
-		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.describeEffectOfUnmatchableValue())
+		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.unmatchableEffect())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
-			x.addFindingWithReplacement(l, "name-form", text, parts[1])
+			x.suggest(l, "name-form", text, parts[1])
 		case len(parts) == 5 && parts[1] == "ns":
 			x.reportFinding(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
 				"namespace, use "+parts[2])
@@ -299,7 +299,7 @@ func (l *linter) checkServiceAccount(x lintedPolicyValue) {
 	text := fmt.Sprintf("%q is not a valid service account", v)
 	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" &&
 		parts[3] == "sa" {
-		x.addFindingWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
+		x.suggest(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
 		x.reportFinding(l, "name-form", text, hint)
 	}
@@ -315,7 +315,7 @@ func (l *linter) checkRequestPrincipal(x lintedPolicyValue) {
 	}
 	x.reportFinding(l, "request-principal-form",
 		fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
-			"empty subject, %s", v, v, x.describeEffectOfUnmatchableValue()),
+			"empty subject, %s", v, v, x.unmatchableEffect()),
 		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
@@ -336,18 +336,18 @@ func (l *linter) checkMethod(x lintedPolicyValue) {
 	case grpcMethodPattern().MatchString(v):
 		x.reportFinding(l, "method-form",
 			fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
-				"POST, %s", v, x.describeEffectOfUnmatchableValue()),
+				"POST, %s", v, x.unmatchableEffect()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
 		x.reportFinding(l, "method-form",
-			fmt.Sprintf("%q is treated as a single method, %s", v, x.describeEffectOfUnmatchableValue()),
+			fmt.Sprintf("%q is treated as a single method, %s", v, x.unmatchableEffect()),
 			"list each method as a "+
 				"separate value")
 	case v != upper:
 		l.proposeEdit(l.reportWithSeverity(Warning, x.containingPolicy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q: methods are case-sensitive before "+
 				"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
-				x.describeEffectOfUnmatchableValue()), "replace with "+upper), x.containingPolicy, x.fieldPath, upper)
+				x.unmatchableEffect()), "replace with "+upper), x.containingPolicy, x.fieldPath, upper)
 	case !strings.Contains(standardMethods, " "+v+" "):
 		l.reportWithSeverity(Warning, x.containingPolicy, "method-form", x.fieldPath,
 			fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
@@ -366,7 +366,7 @@ func (l *linter) checkPort(x lintedPolicyValue) {
 			"use the port number that "+
 				"clients connect to, in quotes")
 	case n == 0:
-		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.describeEffectOfUnmatchableValue(),
+		x.reportFinding(l, "port-form", "clients never connect to port 0, "+x.unmatchableEffect(),
 			"use the port number that clients "+
 				"connect to")
 	}
@@ -386,7 +386,7 @@ func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values [
 		}
 		if prefix.Masked() != prefix {
 			x := lintedPolicyValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.addFindingWithReplacement(l, "range-form",
+			x.suggest(l, "range-form",
 				fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
 					"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())

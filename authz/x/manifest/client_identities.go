@@ -9,13 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A clientAndDestinationIndex holds the Pod addresses, ServiceEntry hosts and
-// CronJobs from the manifests, which are needed to identify the clients and
-// destinations of observed traffic.
-type clientAndDestinationIndex struct {
-	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
-	serviceEntriesByHost map[string][]istio.Object
-	cronJobs             []CronJob
+// A nameIndex holds the Pod addresses, ServiceEntry hosts and CronJobs from the
+// manifests, which are needed to identify the clients and destinations of
+// observed traffic.
+type nameIndex struct {
+	podsByIP      map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
+	entriesByHost map[string][]istio.Object
+	cronJobs      []CronJob
 }
 
 // A CronJob describes a Kubernetes CronJob, a client that sends requests only
@@ -27,7 +27,7 @@ type CronJob struct {
 }
 
 // addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
-func (c *clientAndDestinationIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
+func (c *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
 			c.cronJobs = append(c.cronJobs,
@@ -61,20 +61,20 @@ func (c *clientAndDestinationIndex) addPodOrCronJob(o *kubeObject, w parsedWorkl
 	}
 }
 
-func (c *clientAndDestinationIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
-	if c.serviceEntriesByHost == nil {
-		c.serviceEntriesByHost = map[string][]istio.Object{}
+func (c *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+	if c.entriesByHost == nil {
+		c.entriesByHost = map[string][]istio.Object{}
 	}
 	for _, host := range hosts {
-		if host = strings.ToLower(host); !slices.Contains(c.serviceEntriesByHost[host], serviceEntry) {
-			c.serviceEntriesByHost[host] = append(c.serviceEntriesByHost[host], serviceEntry)
+		if host = strings.ToLower(host); !slices.Contains(c.entriesByHost[host], serviceEntry) {
+			c.entriesByHost[host] = append(c.entriesByHost[host], serviceEntry)
 		}
 	}
 }
 
-// ServiceAccountPrincipal returns the identity of a service account in the
-// format used in policies.
-func (s *Set) ServiceAccountPrincipal(namespace, serviceAccount string) string {
+// Principal returns the identity of a service account in the format used in
+// policies.
+func (s *Set) Principal(namespace, serviceAccount string) string {
 	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
 }
 
@@ -85,25 +85,25 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	if g := s.GatewayByName(waypoint.Namespace, waypoint.Name); g != nil {
 		account = cmp.Or(g.ServiceAccount, account)
 	}
-	return s.ServiceAccountPrincipal(waypoint.Namespace, account)
+	return s.Principal(waypoint.Namespace, account)
 }
 
 // PrincipalOfPodWithIP returns the identity of the Pod with the given address.
 // It returns "" if the input has no such Pod, has several, or shows that it is
 // not in the mesh.
 func (s *Set) PrincipalOfPodWithIP(address netip.Addr) string {
-	w := s.parsedMeshResources.trafficPeers.podsByIP[address.Unmap()]
-	if w == nil || s.parsedMeshResources.dataplaneMode(w) == istio.NotInMesh {
+	w := s.resources.trafficPeers.podsByIP[address.Unmap()]
+	if w == nil || s.resources.dataplaneMode(w) == istio.NotInMesh {
 		return ""
 	}
-	return s.ServiceAccountPrincipal(w.Namespace, w.ServiceAccount)
+	return s.Principal(w.Namespace, w.ServiceAccount)
 }
 
 // ServiceEntryFor returns the ServiceEntry that declares host. If several do,
 // the one in the given namespace is preferred. It returns false if there is
 // none or if the choice is ambiguous.
 func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
-	all := s.parsedMeshResources.trafficPeers.serviceEntriesByHost[host]
+	all := s.resources.trafficPeers.entriesByHost[host]
 	if len(all) > 1 {
 		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
 	}
@@ -114,4 +114,4 @@ func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
 }
 
 // CronJobs returns the CronJobs of the input that are not suspended.
-func (s *Set) CronJobs() []CronJob { return s.parsedMeshResources.trafficPeers.cronJobs }
+func (s *Set) CronJobs() []CronJob { return s.resources.trafficPeers.cronJobs }

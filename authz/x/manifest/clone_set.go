@@ -20,29 +20,29 @@ import (
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
-		Mesh: s.Mesh, MeshConfig: s.MeshConfig, objectsWithoutNamespace: s.objectsWithoutNamespace,
-		parsedMeshResources: s.parsedMeshResources, Unknowns: s.Unknowns, NetworkPolicies: s.NetworkPolicies,
+		Mesh: s.Mesh, MeshConfig: s.MeshConfig, unnamespaced: s.unnamespaced,
+		resources: s.resources, Unknowns: s.Unknowns, NetworkPolicies: s.NetworkPolicies,
 		HasAllAuthentications: s.HasAllAuthentications,
 		routing:               s.routing, peerAuthentications: s.peerAuthentications, podTemplates: s.podTemplates,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)
-	c.parsedMeshResources.namespaceLabels = map[string]labels{}
-	maps.Copy(c.parsedMeshResources.namespaceLabels, s.parsedMeshResources.namespaceLabels)
-	c.parsedMeshResources.namespaceLabels[namespace] = namespaceLabels
-	c.parsedMeshResources.unlabeledNamespaces = maps.Clone(s.parsedMeshResources.unlabeledNamespaces)
-	delete(c.parsedMeshResources.unlabeledNamespaces, namespace)
-	c.parsedMeshResources.ingressUseWaypointLabels = maps.Clone(s.parsedMeshResources.ingressUseWaypointLabels)
+	c.resources.namespaceLabels = map[string]labels{}
+	maps.Copy(c.resources.namespaceLabels, s.resources.namespaceLabels)
+	c.resources.namespaceLabels[namespace] = namespaceLabels
+	c.resources.unlabeledNamespaces = maps.Clone(s.resources.unlabeledNamespaces)
+	delete(c.resources.unlabeledNamespaces, namespace)
+	c.resources.ingressLabels = maps.Clone(s.resources.ingressLabels)
 	return c
 }
 
 // NamespaceLabels returns a copy of the labels of a Namespace.
 func (s *Set) NamespaceLabels(namespace string) map[string]string {
-	return maps.Clone(s.parsedMeshResources.namespaceLabels[namespace])
+	return maps.Clone(s.resources.namespaceLabels[namespace])
 }
 
 // SendIngressThroughWaypoint labels service with istio.io/ingress-use-waypoint.
 // Call it only on the result of [Set.Clone].
 func (s *Set) SendIngressThroughWaypoint(service istio.Object) {
-	s.parsedMeshResources.ingressUseWaypointLabels[service] = labels{mesh.LabelIngressUseWaypoint: "true"}
+	s.resources.ingressLabels[service] = labels{mesh.LabelIngressUseWaypoint: "true"}
 }

@@ -13,8 +13,8 @@ import (
 // the reader in input order. For large directories, parsing takes much longer
 // than interpreting the result.
 type parallelFileParser struct {
-	resultReceiver               *manifestReader
-	pendingCallbacksInInputOrder []func(*manifestReader)
+	resultReceiver *manifestReader
+	pending        []func(*manifestReader)
 }
 
 // backgroundParseFileLimit returns how many manifest files may be parsed in the
@@ -24,10 +24,10 @@ func backgroundParseFileLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
 func (q *parallelFileParser) enqueue(f func(*manifestReader)) {
-	q.pendingCallbacksInInputOrder = append(q.pendingCallbacksInInputOrder, f)
-	if len(q.pendingCallbacksInInputOrder) > backgroundParseFileLimit() {
-		q.pendingCallbacksInInputOrder[0](q.resultReceiver)
-		q.pendingCallbacksInInputOrder = q.pendingCallbacksInInputOrder[1:]
+	q.pending = append(q.pending, f)
+	if len(q.pending) > backgroundParseFileLimit() {
+		q.pending[0](q.resultReceiver)
+		q.pending = q.pending[1:]
 	}
 }
 
@@ -49,14 +49,14 @@ func (q *parallelFileParser) enqueueSource(read func() (SourceFile, error), from
 		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
 	q.enqueue(func(r *manifestReader) {
-		r.currentFileIsFromDirScan = fromDirectory
+		r.fromDirScan = fromDirectory
 		(<-done)(r)
-		r.currentFileIsFromDirScan = false
+		r.fromDirScan = false
 	})
 }
 
 func (q *parallelFileParser) waitForManifests() (*Set, error) {
-	for _, f := range q.pendingCallbacksInInputOrder {
+	for _, f := range q.pending {
 		f(q.resultReceiver)
 	}
 	return q.resultReceiver.finishManifestSet()
@@ -89,7 +89,7 @@ func parseSource(s SourceFile) parsedFile {
 			for i, n := range values {
 				out.documents = append(out.documents, parsedDocument{
 					SourceLocation{s.Name, i + 1, n.line}, n,
-					sourceSpan{data: data, documentIndexInJSONStream: i, isJSON: true},
+					sourceSpan{data: data, jsonIndex: i, isJSON: true},
 				})
 			}
 			return out

@@ -26,10 +26,10 @@ type invalidObject struct {
 }
 
 // maySkipInvalidFile reports whether the file being read may be skipped if it
-// is invalid. That is the case if [Options.SkipUnreadableInput] is set and the
-// file was found by walking a directory, rather than named by the caller.
+// is invalid. That is the case if [Options.SkipUnreadable] is set and the file
+// was found by walking a directory, rather than named by the caller.
 func (r *manifestReader) maySkipInvalidFile() bool {
-	return r.currentFileIsFromDirScan && r.options.SkipUnreadableInput
+	return r.fromDirScan && r.options.SkipUnreadable
 }
 
 // deferErrorsForObject postpones the errors of an invalid Kubernetes object n,
@@ -52,7 +52,7 @@ func (r *manifestReader) deferErrorsForObject(firstErrorIndex int, n *documentNo
 	}
 	r.errors = r.errors[:firstErrorIndex]
 	o := istio.Object{
-		Group: r.readersByKubernetesKind[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
+		Group: r.readers[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
 		Name: n.memberValue("metadata").stringField("name"),
 	}
 	r.invalidObjects = append(r.invalidObjects, invalidObject{
@@ -85,8 +85,8 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 		return
 	}
 	needed := map[istio.Object]bool{}
-	for i := range r.loadedManifests.Policies {
-		p := &r.loadedManifests.Policies[i].Policy
+	for i := range r.set.Policies {
+		p := &r.set.Policies[i].Policy
 		needed[istio.Object{Kind: "Namespace", Name: p.Namespace}] = true
 		for _, o := range TargetRefs(p) {
 			needed[o] = true
@@ -101,19 +101,19 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 			continue
 		}
 		firstErr := s.errors[0]
-		r.recordNonManifestInput(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
+		r.addNonManifest(firstErr.SourceLocation, cmp.Or(firstErr.Object, "document"),
 			"is invalid: "+strings.TrimPrefix(firstErr.FieldPath+": ", ": ")+firstErr.Problem)
-		if h, read := r.readersByKubernetesKind[s.Kind]; read && s.Kind != "ConfigMap" &&
+		if h, read := r.readers[s.Kind]; read && s.Kind != "ConfigMap" &&
 			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
-			r.loadedManifests.InvalidObjects = append(r.loadedManifests.InvalidObjects, firstErr)
-			r.loadedManifests.parsedMeshResources.errorsOfInvalidObjects[s.Object] = firstErr
-			k := SkippedManifest{File: firstErr.File, Line: firstErr.Line,
+			r.set.InvalidObjects = append(r.set.InvalidObjects, firstErr)
+			r.set.resources.objectErrors[s.Object] = firstErr
+			k := Skipped{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
 			if enforcingProxySettingsPattern().Match(s.objectText) {
-				k.ImpactOnAuthorization = ImpactEnforcingProxies
+				k.Impact = ImpactEnforcingProxies
 			}
-			r.recordSkippedManifest(k, s.objectText)
+			r.addSkipped(k, s.objectText)
 		}
 	}
 }
@@ -123,9 +123,9 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 // AuthorizationPolicies were found. Otherwise it skips them, because a loaded
 // Envoy configuration would be evaluated in place of the policies.
 func (r *manifestReader) readDeferredEnvoyConfigs() {
-	for _, d := range r.deferredEnvoyConfigs {
-		if len(r.loadedManifests.Policies) > 0 {
-			r.recordNonManifestInput(d.location, "document",
+	for _, d := range r.envoyConfigs {
+		if len(r.set.Policies) > 0 {
+			r.addNonManifest(d.location, "document",
 				"is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {
 			r.readEnvoyConfig(d.location, d.documentNode)

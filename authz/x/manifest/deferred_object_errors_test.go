@@ -9,7 +9,7 @@ import (
 
 // TestUnreadableInputSkippedOnlyWithOption covers unreadable manifests that
 // could affect authorization decisions. It verifies that Load skips them only
-// if the caller sets Options.SkipUnreadableInput.
+// if the caller sets Options.SkipUnreadable.
 func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"
@@ -25,9 +25,9 @@ func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
 			t.Errorf("%s: Load() error = %v, want one that names b.yaml", name, err)
 		}
-		if set, err := Load([]string{dir}, Options{SkipUnreadableInput: true}); err != nil ||
+		if set, err := Load([]string{dir}, Options{SkipUnreadable: true}); err != nil ||
 			len(set.SkippedInputs) != 1 {
-			t.Errorf("%s: Load() with SkipUnreadableInput = %v, want one skipped input", name, err)
+			t.Errorf("%s: Load() with SkipUnreadable = %v, want one skipped input", name, err)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (w *inputFileWalker) planDeployments(root string) map[string][]placement {
 	// The output of a build can name further directories.
 	for visited := -1; visited < len(p.visited); {
 		visited = len(p.visited)
-		w.followKustomizeAndFluxReferences(root)
+		w.followRefs(root)
 		for _, d := range p.withoutAlternatives(p.deployments()) {
 			if !slices.Contains(w.resultReceiver.options.skippedDeployments, d.dir) {
 				p.visit(d.dir, d.placement)
@@ -161,7 +161,7 @@ func isInside(path, dir string) bool { return strings.HasPrefix(path, dir+string
 
 // visit applies the file or directory at path.
 func (p *deploymentPlanner) visit(path string, at placement) {
-	if p.visited[appliedDir{path, at}] || p.isExcludedOrInExcludedDir(path) {
+	if p.visited[appliedDir{path, at}] || p.isUnderExclusion(path) {
 		return
 	}
 	p.visited[appliedDir{path, at}] = true
@@ -212,9 +212,9 @@ func (w *inputFileWalker) recordIfLeftOut(file string, deployed map[string]bool)
 	text := readFileWithinLimit(file)
 	hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text)
 	w.enqueue(func(r *manifestReader) {
-		r.recordUnusedFileOrObject(SourceLocation{File: file}, "file", reason)
+		r.addUnused(SourceLocation{File: file}, "file", reason)
 		if hasPolicies {
-			r.recordSkippedManifest(SkippedManifest{
+			r.addSkipped(Skipped{
 				File: file, Reason: reason + "; to evaluate it, pass it too", NotDeployed: true,
 			}, text)
 		}
@@ -256,15 +256,15 @@ func (w *inputFileWalker) followArgoApplications(root, file, dir string, text []
 			options := source.memberValue("kustomize")
 			at := placement{
 				target, options.stringField("namespace"),
-				emptyIfHasTemplateVariable(spec.memberValue("destination").stringField("namespace")),
+				untemplated(spec.memberValue("destination").stringField("namespace")),
 			}
 			if modifiesPlacement(options) {
-				k := SkippedManifest{
-					File: file, Line: options.line, ImpactOnAuthorization: ImpactUnknown,
+				k := Skipped{
+					File: file, Line: options.line, Impact: ImpactUnknown,
 					skippedPolicies: []templatedPolicySummary{{namespace: cmp.Or(at.override, at.fallback)}},
 					Reason:          "has kustomize options that were not applied; pass the output of `argocd app manifests` instead",
 				}
-				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(k, options.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.addSkipped(k, options.toJSON()) })
 			}
 			w.addAppliedDir(appliedDir{target, at})
 		}
@@ -272,7 +272,7 @@ func (w *inputFileWalker) followArgoApplications(root, file, dir string, text []
 }
 
 func (w *inputFileWalker) addAppliedDir(d appliedDir) {
-	if !slices.Contains(w.appliedDirs, d) && !w.isExcludedOrInExcludedDir(d.dir) {
+	if !slices.Contains(w.appliedDirs, d) && !w.isUnderExclusion(d.dir) {
 		w.appliedDirs = append(w.appliedDirs, d)
 		w.walkDir(d.dir)
 	}
@@ -296,8 +296,8 @@ type deploymentContent struct {
 // recordDeployed adds the object n to the content of the current deployment.
 func (r *manifestReader) recordDeployed(n *documentNode, kind string) {
 	relevant := []*documentNode{n.memberValue("metadata").memberValue("labels"), n.memberValue("spec")}
-	h, known := r.readersByKubernetesKind[kind]
-	isWorkload := known && !h.affectsWherePoliciesApply
+	h, known := r.readers[kind]
+	isWorkload := known && !h.affectsAttachment
 	group, _, _ := strings.Cut(n.stringField("apiVersion"), "/")
 	switch {
 	case r.placement.deployment == "":

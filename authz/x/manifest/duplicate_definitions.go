@@ -57,7 +57,7 @@ func (r *manifestReader) checkDuplicate(o *kubeObject, isIdentical func(first in
 		return false
 	}
 	if isIdentical(o.firstDefinition.indexInManifestList) {
-		r.recordUnusedFileOrObject(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
+		r.addUnused(o.location, o.String(), fmt.Sprintf("is a duplicate of %s", o.firstDefinition))
 	} else {
 		o.objectDecoder.addErrorAt("metadata.name", "conflicts with the definition at %s; %s", o.firstDefinition,
 			duplicateDefinitionHint)
@@ -107,17 +107,16 @@ func meshRelevantNamespaceLabels(all labels) labels {
 func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 	name := o.Metadata.Name
 	if o.firstDefinition == nil ||
-		maps.Equal(meshRelevantNamespaceLabels(r.loadedManifests.parsedMeshResources.namespaceLabels[name]),
+		maps.Equal(meshRelevantNamespaceLabels(r.set.resources.namespaceLabels[name]),
 			meshRelevantNamespaceLabels(o.Metadata.Labels)) {
 		return true
 	}
-	if !r.loadedManifests.parsedMeshResources.conflictingNamespaces[name] {
-		r.loadedManifests.parsedMeshResources.conflictingNamespaces[name] = true
-		r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
-			DuplicateObjectConflict{
-				istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
-				"its labels are treated as unknown",
-			})
+	if !r.set.resources.conflicts[name] {
+		r.set.resources.conflicts[name] = true
+		r.set.DefinitionConflicts = append(r.set.DefinitionConflicts, DuplicateObjectConflict{
+			istio.Object{Kind: "Namespace", Name: name}, o.firstDefinition.SourceLocation, o.location,
+			"its labels are treated as unknown",
+		})
 	}
 	return false
 }
@@ -125,40 +124,39 @@ func (r *manifestReader) checkNamespaceConsistent(o *kubeObject) bool {
 // resolveServices adds each Service to the mesh once, with its waypoint, and
 // records conflicting definitions.
 func (r *manifestReader) resolveServices() {
-	m := &r.loadedManifests.Mesh
+	m := &r.set.Mesh
 	type placed struct {
 		*parsedService
 		index int
 	}
 	first, reported := map[istio.Object]placed{}, map[istio.Object]bool{}
-	for i := range r.loadedManifests.parsedMeshResources.services {
-		s := &r.loadedManifests.parsedMeshResources.services[i]
-		s.Waypoint = r.loadedManifests.parsedMeshResources.resolveWaypoint(s.Namespace, s.labels)
-		w := r.loadedManifests.parsedMeshResources.labeledWaypoint(s.Namespace, s.labels)
+	for i := range r.set.resources.services {
+		s := &r.set.resources.services[i]
+		s.Waypoint = r.set.resources.resolveWaypoint(s.Namespace, s.labels)
+		w := r.set.resources.labeledWaypoint(s.Namespace, s.labels)
 		if s.Waypoint == nil && w != nil {
-			r.loadedManifests.parsedMeshResources.rejectingWaypoints[s.Object] = w
+			r.set.resources.rejectingWaypoints[s.Object] = w
 		}
 		_, own := s.labels[mesh.LabelUseWaypoint]
-		s.WaypointUnknown = !own && !r.loadedManifests.parsedMeshResources.hasNamespace(s.Namespace)
+		s.WaypointUnknown = !own && !r.set.resources.hasNamespace(s.Namespace)
 		if other, duplicate := first[s.Object]; duplicate {
 			isIdentical := reflect.DeepEqual(m.Services[other.index], s.Service) &&
 				maps.Equal(other.targetPorts, s.targetPorts) &&
 				other.labels[mesh.LabelIngressUseWaypoint] == s.labels[mesh.LabelIngressUseWaypoint]
 			if !isIdentical && !reported[s.Object] {
 				reported[s.Object] = true
-				r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
-					DuplicateObjectConflict{
-						s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
-					})
+				r.set.DefinitionConflicts = append(r.set.DefinitionConflicts, DuplicateObjectConflict{
+					s.Object, other.location, s.location, "requests to this Service cannot be evaluated",
+				})
 			}
 			continue
 		}
 		first[s.Object] = placed{s, len(m.Services)}
 		if _, own := s.labels[mesh.LabelIngressUseWaypoint]; own {
-			r.loadedManifests.parsedMeshResources.ingressUseWaypointLabels[s.Object] = s.labels
+			r.set.resources.ingressLabels[s.Object] = s.labels
 		}
 		for port, to := range s.targetPorts {
-			r.loadedManifests.parsedMeshResources.targetPortMappings[portResolutionKey{s.Object, port}] = to
+			r.set.resources.targetPortMappings[portResolutionKey{s.Object, port}] = to
 		}
 		m.Services = append(m.Services, s.Service)
 	}
@@ -171,18 +169,18 @@ func (r *manifestReader) resolveServices() {
 // owner. If the manifests define one workload in several different ways, all
 // definitions are added, because any of them could be the deployed one.
 func (r *manifestReader) addDistinctWorkloadsToMesh() {
-	m := &r.loadedManifests.Mesh
+	m := &r.set.Mesh
 	versions := map[string][]int{}
 	places := map[string]SourceLocation{}
-	for i := range r.loadedManifests.parsedMeshResources.workloads {
-		w := &r.loadedManifests.parsedMeshResources.workloads[i]
+	for i := range r.set.resources.workloads {
+		w := &r.set.resources.workloads[i]
 		key := w.Namespace + "/" + w.Name
 		if w.hasOwnerReferences && versions[key] != nil {
 			continue
 		}
-		w.Waypoint = r.loadedManifests.parsedMeshResources.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.loadedManifests.parsedMeshResources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
-			r.loadedManifests.parsedMeshResources.isIstioGatewayPod(w.Labels) {
+		w.Waypoint = r.set.resources.resolveWaypoint(w.Namespace, w.Labels)
+		if w.Mode = r.set.resources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+			r.set.resources.isIstioGatewayPod(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}
 		known := false
@@ -196,12 +194,12 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 		case 0:
 			places[key] = w.location
 		case 1:
-			r.loadedManifests.DefinitionConflicts = append(r.loadedManifests.DefinitionConflicts,
+			r.set.DefinitionConflicts = append(r.set.DefinitionConflicts,
 				DuplicateObjectConflict{workloadObject(w.Namespace, w.Name), places[key], w.location,
 					"its pods may match either " +
 						"definition"})
 		}
-		r.loadedManifests.podTemplates[workloadObject(w.Namespace, w.Name)] = w.template
+		r.set.podTemplates[workloadObject(w.Namespace, w.Name)] = w.template
 		versions[key] = append(versions[key], len(m.Workloads))
 		m.Workloads = append(m.Workloads, w.Workload)
 	}
@@ -217,10 +215,9 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// indexForNextObjectOfKind returns the position that the next Kubernetes object
-// of the given kind will have in the Set's slice for that kind, such as
-// s.Policies.
-func (s *Set) indexForNextObjectOfKind(kind string) int {
+// nextIndex returns the position that the next Kubernetes object of the given
+// kind will have in the Set's slice for that kind, such as s.Policies.
+func (s *Set) nextIndex(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":
 		return len(s.Policies)

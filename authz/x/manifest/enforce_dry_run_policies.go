@@ -8,9 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// CopyWithDryRunPoliciesEnforced returns a copy of the set in which the dry-run
-// policies are enforced. It returns nil if the set has no dry-run policy.
-func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
+// WithDryRunEnforced returns a copy of the set in which the dry-run policies
+// are enforced. It returns nil if the set has no dry-run policy.
+func (s *Set) WithDryRunEnforced() *Set {
 	// The copy shares the finished index, which holds only positions.
 	s.lazyLookupTables()
 	out := *s //nolint:govet // The index's sync.Once is done.
@@ -33,7 +33,7 @@ func (s *Set) CopyWithDryRunPoliciesEnforced() *Set {
 // own.
 func (s *Set) WithPolicies(policies []Policy) *Set {
 	c := s.Clone("", nil)
-	c.parsedMeshResources = s.parsedMeshResources
+	c.resources = s.resources
 	c.Policies = policies
 	return c
 }

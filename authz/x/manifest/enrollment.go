@@ -54,13 +54,13 @@ func EnrollmentLabels(mode istio.Mode) map[string]string {
 // with kubectl. That is the case if it has policies, but neither its manifest
 // nor those of its pods show any enrollment.
 func (s *Set) MayBeLabeled(namespace string) bool {
-	return s.parsedMeshResources.unlabeledNamespaces[namespace]
+	return s.resources.unlabeledNamespaces[namespace]
 }
 
 // findUnlabeledNamespaces narrows down the Namespaces without mesh labels to
 // those for which [Set.MayBeLabeled] is true.
 func (r *manifestReader) findUnlabeledNamespaces() {
-	s := &r.loadedManifests
+	s := &r.set
 	hasPolicies := map[string]bool{}
 	for i := range s.Policies {
 		hasPolicies[s.Policies[i].Namespace] = true
@@ -73,8 +73,8 @@ func (r *manifestReader) findUnlabeledNamespaces() {
 			delete(hasPolicies, w.Namespace)
 		}
 	}
-	maps.DeleteFunc(s.parsedMeshResources.unlabeledNamespaces, func(name string, _ bool) bool {
-		return !hasPolicies[name] || name == s.RootNamespace() || !s.parsedMeshResources.hasNamespace(name)
+	maps.DeleteFunc(s.resources.unlabeledNamespaces, func(name string, _ bool) bool {
+		return !hasPolicies[name] || name == s.RootNamespace() || !s.resources.hasNamespace(name)
 	})
 }
 
@@ -93,7 +93,7 @@ func allowedRoutes(spec *documentNode) (allowed mesh.AllowedRoutes) {
 
 // waypointRejects reports whether the Gateway waypoint is in the input and does
 // not accept the Services and pods of namespace.
-func (m *parsedMeshResources) waypointRejects(waypoint *istio.Object, namespace string) bool {
+func (m *resources) waypointRejects(waypoint *istio.Object, namespace string) bool {
 	if waypoint == nil {
 		return false
 	}
@@ -105,7 +105,7 @@ func (m *parsedMeshResources) waypointRejects(waypoint *istio.Object, namespace 
 // RejectingWaypoint returns the waypoint that the labels of service select but
 // whose allowedRoutes do not include its namespace, or nil if there is none.
 func (s *Set) RejectingWaypoint(service istio.Object) *istio.Object {
-	return s.parsedMeshResources.rejectingWaypoints[service]
+	return s.resources.rejectingWaypoints[service]
 }
 
 // LacksGateway reports whether a Gateway that is not in the input is known not
@@ -157,5 +157,5 @@ func (r *manifestReader) readNetworkPolicy(n *documentNode) {
 			p.NamesClients = p.NamesClients || from.memberValue("podSelector").memberValue("matchLabels") != nil
 		}
 	}
-	r.loadedManifests.NetworkPolicies = append(r.loadedManifests.NetworkPolicies, p)
+	r.set.NetworkPolicies = append(r.set.NetworkPolicies, p)
 }

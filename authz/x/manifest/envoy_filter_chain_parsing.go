@@ -45,9 +45,8 @@ type EnvoyFilterConfig struct {
 	HTTPRBAC    *httpv3.RBAC
 	NetworkRBAC *networkv3.RBAC
 	Location    SourceLocation
-	// undecodedTypedConfig is the filter's typed configuration, not yet
-	// decoded.
-	undecodedTypedConfig *documentNode
+	// rawConfig is the filter's typed configuration, not yet decoded.
+	rawConfig *documentNode
 }
 
 // String returns the listener name and the chain name.
@@ -120,11 +119,11 @@ func isEnvoyConfig(n *documentNode) bool {
 	if n.kind == kindList {
 		return len(n.listItems) > 0 &&
 			(isListener(n.listItems[0]) || isFilterChain(n.listItems[0]) ||
-				isStandaloneEnvoyFilterConfig(n.listItems[0]))
+				isFilterConfig(n.listItems[0]))
 	}
 	return n.memberValue("configs") != nil || n.memberValue("resources") != nil && n.memberValue("kind") == nil ||
 		isListener(n) ||
-		isFilterChain(n) || isStandaloneEnvoyFilterConfig(n)
+		isFilterChain(n) || isFilterConfig(n)
 }
 
 // isFilterChain reports whether n is a filter chain, such as the output of
@@ -133,11 +132,10 @@ func isFilterChain(n *documentNode) bool {
 	return n.memberValue("kind") == nil && n.memberValue("filters") != nil
 }
 
-// isStandaloneEnvoyFilterConfig reports whether the parsed document n is a
-// single Envoy filter. It recognizes any object with a typed_config field, and
-// also the bare configuration of an HTTP or network RBAC filter, which has an
-// "@type" field.
-func isStandaloneEnvoyFilterConfig(n *documentNode) bool {
+// isFilterConfig reports whether the parsed document n is a single Envoy
+// filter. It recognizes any object with a typed_config field, and also the bare
+// configuration of an HTTP or network RBAC filter, which has an "@type" field.
+func isFilterConfig(n *documentNode) bool {
 	if n.memberValue("kind") != nil {
 		return false
 	}
@@ -165,33 +163,33 @@ func (n *documentNode) memberByProtoName(name string) *documentNode {
 	return n.memberValue(strings.Join(parts, ""))
 }
 
-func (n *documentNode) getListByProtoFieldName(name string) []*documentNode {
+func (n *documentNode) protoList(name string) []*documentNode {
 	if v := n.memberByProtoName(name); v != nil {
 		return v.listItems
 	}
 	return nil
 }
 
-func (n *documentNode) protoJSONStringField(name string) string {
+func (n *documentNode) protoString(name string) string {
 	if v := n.memberByProtoName(name); v != nil && v.kind == kindString {
 		return v.scalarText
 	}
 	return ""
 }
 
-// containsProtobufType reports whether n contains, at any depth, a message of
-// the named protobuf type.
-func (n *documentNode) containsProtobufType(name string) bool {
+// containsType reports whether n contains, at any depth, a message of the named
+// protobuf type.
+func (n *documentNode) containsType(name string) bool {
 	if n == nil {
 		return false
 	}
 	if strings.HasSuffix(n.stringField("@type"), "/"+name) ||
-		strings.HasSuffix(n.protoJSONStringField("type_url"), "/"+name) {
+		strings.HasSuffix(n.protoString("type_url"), "/"+name) {
 		return true
 	}
-	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsProtobufType(name) }) ||
+	return slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return i.containsType(name) }) ||
 		slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
-			return m.value.containsProtobufType(name)
+			return m.value.containsType(name)
 		})
 }
 
@@ -205,7 +203,7 @@ type envoyConfigReader struct {
 func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 	e := &envoyConfigReader{objectDecoder: objectDecoder{root: n}, documentLocation: at}
 	switch {
-	case n.kind == kindList && isStandaloneEnvoyFilterConfig(n.listItems[0]):
+	case n.kind == kindList && isFilterConfig(n.listItems[0]):
 		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject, objectMembers: []yamlMappingEntry{{"filters", n.line, n}},
 		})
@@ -219,7 +217,7 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		}
 	case isFilterChain(n):
 		e.readChain("", 0, n)
-	case isStandaloneEnvoyFilterConfig(n):
+	case isFilterConfig(n):
 		e.readChain("", 0, &documentNode{
 			line: n.line, kind: kindObject,
 			objectMembers: []yamlMappingEntry{
@@ -227,11 +225,11 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 			},
 		})
 	case n.memberValue("configs") != nil:
-		for _, c := range n.getListByProtoFieldName("configs") {
+		for _, c := range n.protoList("configs") {
 			e.readDumpSection(c)
 		}
 	case n.memberValue("resources") != nil:
-		for _, l := range n.getListByProtoFieldName("resources") {
+		for _, l := range n.protoList("resources") {
 			if isListener(l) {
 				e.readListener(l)
 			}
@@ -240,10 +238,10 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		e.readListener(n)
 	}
 	if len(e.chains) == 0 && len(e.objectDecoder.errs) == 0 {
-		r.recordUnusedFileOrObject(at, "Envoy configuration", "has no filter chains")
+		r.addUnused(at, "Envoy configuration", "has no filter chains")
 	}
 	r.collectErrors(at, "", &e.objectDecoder)
-	r.loadedManifests.FilterChains = append(r.loadedManifests.FilterChains, e.chains...)
+	r.set.FilterChains = append(r.set.FilterChains, e.chains...)
 }
 
 // readDumpSection reads the listeners in one section of a config_dump. For a
@@ -251,10 +249,10 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 // no active one.
 func (e *envoyConfigReader) readDumpSection(c *documentNode) {
 	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
-		for _, l := range c.getListByProtoFieldName("static_listeners") {
+		for _, l := range c.protoList("static_listeners") {
 			e.readListener(l.memberValue("listener"))
 		}
-		for _, l := range c.getListByProtoFieldName("dynamic_listeners") {
+		for _, l := range c.protoList("dynamic_listeners") {
 			state := l.memberByProtoName("active_state")
 			if state == nil {
 				state = l.memberByProtoName("warming_state")
@@ -270,21 +268,21 @@ func (e *envoyConfigReader) readListener(l *documentNode) {
 	if l == nil {
 		return
 	}
-	all := l.getListByProtoFieldName("filter_chains")
+	all := l.protoList("filter_chains")
 	if c := l.memberByProtoName("default_filter_chain"); c != nil {
 		all = append(all, c)
 	}
 	for i, c := range all {
-		e.readChain(l.protoJSONStringField("name"), i, c)
+		e.readChain(l.protoString("name"), i, c)
 	}
 }
 
 func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
 	chain := FilterChain{
-		ListenerName: listener, Name: cmp.Or(c.protoJSONStringField("name"), fmt.Sprintf("#%d", i)),
+		ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)),
 		Location: e.locationOfNode(c),
 	}
-	e.readFilters(&chain, c.getListByProtoFieldName("filters"))
+	e.readFilters(&chain, c.protoList("filters"))
 	e.chains = append(e.chains, chain)
 }
 
@@ -310,31 +308,30 @@ const (
 func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
 	for _, n := range filters {
 		f := EnvoyFilterConfig{
-			Name: n.protoJSONStringField("name"), Location: e.locationOfNode(n),
-			undecodedTypedConfig: n.memberByProtoName("typed_config"),
+			Name: n.protoString("name"), Location: e.locationOfNode(n),
+			rawConfig: n.memberByProtoName("typed_config"),
 		}
 		if n.stringField("@type") != "" { // n is only the typed configuration
-			f.undecodedTypedConfig = n
+			f.rawConfig = n
 		}
-		if f.undecodedTypedConfig != nil {
-			url := cmp.Or(f.undecodedTypedConfig.protoJSONStringField("type_url"),
-				f.undecodedTypedConfig.stringField("@type"))
+		if f.rawConfig != nil {
+			url := cmp.Or(f.rawConfig.protoString("type_url"), f.rawConfig.stringField("@type"))
 			f.TypeName = url[strings.LastIndexByte(url, '/')+1:]
 		}
 		at := fmt.Sprintf("chain %s, filter %s", chain, f.Name)
 		switch f.TypeName {
 		case typeHTTPRBAC:
 			f.HTTPRBAC, chain.IsHTTP = &httpv3.RBAC{}, true
-			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.HTTPRBAC)
+			e.decodeFilterConfig(at, f.rawConfig, f.HTTPRBAC)
 		case typeNetworkRBAC:
 			f.NetworkRBAC = &networkv3.RBAC{}
-			e.decodeFilterConfig(at, f.undecodedTypedConfig, f.NetworkRBAC)
+			e.decodeFilterConfig(at, f.rawConfig, f.NetworkRBAC)
 		case typeHTTPConnectionManager:
 			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true,
-				pathNormalizationFromHCM(f.undecodedTypedConfig),
-				f.undecodedTypedConfig.containsProtobufType(typeRBACPerRoute)
+				pathNormalizationFromHCM(f.rawConfig),
+				f.rawConfig.containsType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
-			e.readFilters(chain, f.undecodedTypedConfig.getListByProtoFieldName("http_filters"))
+			e.readFilters(chain, f.rawConfig.protoList("http_filters"))
 			continue
 		}
 		chain.Filters = append(chain.Filters, f)
@@ -365,7 +362,7 @@ func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
 		}
 		return v != nil && v.scalarText == "true"
 	}
-	escaped := hcm.protoJSONStringField("path_with_escaped_slashes_action")
+	escaped := hcm.protoString("path_with_escaped_slashes_action")
 	return pathnorm.Options{
 		Normalize: is("normalize_path"), MergeSlashes: is("merge_slashes"),
 		UnescapeSlashes: strings.HasPrefix(escaped, "UNESCAPE") || strings.HasPrefix(escaped, "REJECT"),

@@ -24,9 +24,9 @@ func (w *inputFileWalker) absPath(path string) string {
 	return filepath.Join(w.workDir, path)
 }
 
-// isExcludedOrInExcludedDir reports whether the caller excluded path or one of
-// its parent directories.
-func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
+// isUnderExclusion reports whether the caller excluded path or one of its
+// parent directories.
+func (w *inputFileWalker) isUnderExclusion(path string) bool {
 	for ; filepath.Dir(path) != path && filepath.Base(path) != ".."; path = filepath.Dir(path) {
 		if w.isExcluded(path) {
 			return true
@@ -35,11 +35,11 @@ func (w *inputFileWalker) isExcludedOrInExcludedDir(path string) bool {
 	return false
 }
 
-// followKustomizeAndFluxReferences adds to the input all files and directories
+// followRefs adds to the input all files and directories
 // that are referenced by the kustomizations and Flux Kustomizations found so
 // far. The lists w.foundFiles and w.kustomizationDirs grow while it
 // runs.
-func (w *inputFileWalker) followKustomizeAndFluxReferences(root string) {
+func (w *inputFileWalker) followRefs(root string) {
 	for w.followedFiles < len(w.foundFiles) || w.followedDirs < len(w.kustomizationDirs) {
 		if w.followedFiles < len(w.foundFiles) {
 			name := w.foundFiles[w.followedFiles].name
@@ -52,7 +52,7 @@ func (w *inputFileWalker) followKustomizeAndFluxReferences(root string) {
 		for _, e := range kustomizationResources(readKustomization(dir)) {
 			path := filepath.Join(dir, e.scalarText)
 			switch info, err := os.Stat(path); {
-			case err != nil || w.isExcludedOrInExcludedDir(path):
+			case err != nil || w.isUnderExclusion(path):
 			case info.IsDir():
 				w.walkDir(path)
 			default:
@@ -72,7 +72,7 @@ func kustomizationResources(k *documentNode) []*documentNode {
 // followApplications adds to the input the directories that Flux and Argo CD
 // apply. See followFluxKustomizations for the parameters.
 func (w *inputFileWalker) followApplications(root, file, dir string, text []byte) {
-	if w.resultReceiver.options.SkipUnreadableInput {
+	if w.resultReceiver.options.SkipUnreadable {
 		w.followFluxKustomizations(root, file, dir, text)
 		w.followArgoApplications(root, file, dir, text)
 	}
@@ -99,9 +99,9 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		w.recordSkippedPatches(file, "", "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
-			k := SkippedManifest{
+			k := Skipped{
 				File: file, Line: d.location.Line,
-				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
+				skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
 					" is not in this repository",
 			}
@@ -112,13 +112,13 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
 					"/"))), "/")
 				if placeholderPattern().MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
-					k.ImpactOnAuthorization = ImpactUnknown
+					k.Impact = ImpactUnknown
 				}
 			} else if namespace != "" {
-				k.ImpactOnAuthorization = ImpactUnknown
+				k.Impact = ImpactUnknown
 			}
 			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
-				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(k, spec.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.addSkipped(k, spec.toJSON()) })
 			}
 			continue
 		}
@@ -192,14 +192,14 @@ func copyNodeWithField(n *documentNode, name string, value *documentNode) *docum
 func (w *inputFileWalker) recordSkippedPatches(
 	file, dir, buildDir, namespace string, k *documentNode,
 ) (found bool) {
-	if !w.resultReceiver.options.SkipUnreadableInput {
+	if !w.resultReceiver.options.SkipUnreadable {
 		return false
 	}
 	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
-			skip := SkippedManifest{
-				File: file, Line: patch.line, ImpactOnAuthorization: ImpactPolicy,
-				skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
+			skip := Skipped{
+				File: file, Line: patch.line, Impact: ImpactPolicy,
+				skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 				Reason:          "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
 			text := patch.toJSON()
@@ -213,7 +213,7 @@ func (w *inputFileWalker) recordSkippedPatches(
 			if (securityKindPattern().Match(text) || enforcingProxySettingsPattern().Match(text)) &&
 				!w.isExcluded(skip.File) {
 				found = true
-				w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, text) })
+				w.enqueue(func(r *manifestReader) { r.addSkipped(skip, text) })
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func (w *inputFileWalker) recordSkippedPatches(
 func (w *inputFileWalker) recordUnavailableResources(
 	file, dir, buildDir string, k *documentNode, patchesPolicies bool,
 ) {
-	if !w.resultReceiver.options.SkipUnreadableInput || w.isExcluded(file) {
+	if !w.resultReceiver.options.SkipUnreadable || w.isExcluded(file) {
 		return
 	}
 	namespace := k.stringField("namespace")
@@ -241,15 +241,15 @@ func (w *inputFileWalker) recordUnavailableResources(
 		} else if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			continue
 		}
-		skip := SkippedManifest{
+		skip := Skipped{
 			File: file, Line: e.line,
-			skippedPolicies: []templatedPolicySummary{{namespace: emptyIfHasTemplateVariable(namespace)}},
+			skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				buildDir + "` instead",
 		}
 		if patchesPolicies || namespace != "" || w.resultReceiver.inputPaths[filepath.Clean(dir)] {
-			skip.ImpactOnAuthorization = ImpactUnknown
+			skip.Impact = ImpactUnknown
 		}
-		w.enqueue(func(r *manifestReader) { r.recordSkippedManifest(skip, e.toJSON()) })
+		w.enqueue(func(r *manifestReader) { r.addSkipped(skip, e.toJSON()) })
 	}
 }

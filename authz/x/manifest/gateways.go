@@ -41,7 +41,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 		}
 		return !g.IsWaypoint()
 	}
-	return s.parsedMeshResources.isIstioGatewayPod(podLabels)
+	return s.resources.isIstioGatewayPod(podLabels)
 }
 
 // GatewayLabels returns the labels of the pods that istiod creates for a
@@ -49,7 +49,7 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 // if it has none, its own labels.
 func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	out := map[string]string{}
-	maps.Copy(out, s.parsedMeshResources.podLabelsByGateway[istio.Object{Namespace: namespace, Name: name}])
+	maps.Copy(out, s.resources.podLabelsByGateway[istio.Object{Namespace: namespace, Name: name}])
 	out[GatewayNameLabel], out["service.istio.io/canonical-name"] = name, name
 	if g := s.GatewayByName(namespace, name); g != nil {
 		out["service.istio.io/canonical-name"] = name + "-" + g.Class
@@ -57,20 +57,20 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	return out
 }
 
-// SelectorMatchesGatewayPods reports whether selector matches the pods of an
-// ingress or egress Gateway in namespace.
-func (s *Set) SelectorMatchesGatewayPods(namespace string, selector map[string]string) bool {
+// SelectsGateway reports whether selector matches the pods of an ingress or
+// egress Gateway in namespace.
+func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
 		return g.Namespace == namespace && !g.IsWaypoint() &&
 			mesh.Selects(selector, s.GatewayLabels(g.Namespace, g.Name))
 	})
 }
 
-func (m *parsedMeshResources) isIstioGatewayPod(podLabels labels) bool {
+func (m *resources) isIstioGatewayPod(podLabels labels) bool {
 	return slices.Contains(istioGatewayLabelValues, podLabels["istio"]) ||
 		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
 		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
-		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.istioGatewaySelectors, func(selector labels) bool {
+		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.gatewaySelectors, func(selector labels) bool {
 		return mesh.Selects(selector, podLabels)
 	})
 }

@@ -24,11 +24,11 @@ var (
 	helmValuesKeyPattern = lazyregexp.New(`\.Values(?:\.(\w+))?`)
 )
 
-// summarizePoliciesInHelmTemplate returns the namespace, action and target
-// Services of the policies in an unrendered Helm template, as far as they are
-// literal values. It parses the template with its {{ }} actions removed, and
-// returns nil if that fails.
-func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []templatedPolicySummary {
+// summarizeTemplate returns the namespace, action and target Services of the
+// policies in an unrendered Helm template, as far as they are literal values.
+// It parses the template with its {{ }} actions removed, and returns nil if
+// that fails.
+func (r *manifestReader) summarizeTemplate(text []byte) []templatedPolicySummary {
 	if yttTemplatePattern().Match(text) {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (r *manifestReader) summarizePoliciesInHelmTemplate(text []byte) []template
 		if bytes.Contains(text, []byte("{{")) && scope.action != "" {
 			scope.action = "ALLOW" // The action field may be conditional.
 		}
-		scope.namespace = emptyIfHasTemplateVariable(cmp.Or(r.placement.override, scope.namespace))
+		scope.namespace = untemplated(cmp.Or(r.placement.override, scope.namespace))
 		scopes = append(scopes, scope)
 	}
 	return scopes
@@ -123,9 +123,9 @@ func readFileWithinLimit(path string) []byte {
 	return data
 }
 
-// nonIstiodHelmChartNameRegexp matches the names of Istio-related charts that
-// do not install istiod.
-var nonIstiodHelmChartNameRegexp = lazyregexp.New(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
+// otherChartName matches the names of Istio-related charts that do not install
+// istiod.
+var otherChartName = lazyregexp.New(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
 // installsIstiod reports whether the named chart installs istiod, so that its
 // readMeshConfig value configures the mesh. Other charts, including ztunnel's,
@@ -133,7 +133,7 @@ var nonIstiodHelmChartNameRegexp = lazyregexp.New(`ztunnel|gateway|ingress|egres
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
-		strings.Contains(chart, "istio") && !nonIstiodHelmChartNameRegexp().MatchString(name)
+		strings.Contains(chart, "istio") && !otherChartName().MatchString(name)
 }
 
 // chartNameOf returns the chart of a Flux HelmRelease or an Argo CD
@@ -145,9 +145,9 @@ func chartNameOf(spec *documentNode) string {
 		source.stringField("chart"), source.stringField("path"))
 }
 
-// isHelmValuesOfNonIstiodChart reports whether n, a document with a
-// readMeshConfig key, holds the values of a chart that does not install istiod.
-func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
+// isOtherChartValues reports whether n, a document with a readMeshConfig key,
+// holds the values of a chart that does not install istiod.
+func isOtherChartValues(file string, n *documentNode) bool {
 	mesh := n.memberValue("meshConfig")
 	if mesh == nil || n.memberValue("kind") != nil {
 		return false
@@ -166,17 +166,17 @@ func isHelmValuesOfNonIstiodChart(file string, n *documentNode) bool {
 // example in extraObjects.
 var embeddedPolicyPattern = lazyregexp.New(`apiVersion\W{1,5}security\.istio\.io`)
 
-// markPoliciesInHelmValuesSkipped looks for policies in the values that the
-// Helm release o passes to its chart. Such policies are not evaluated, so it
-// adds them to Set.SkippedInputs.
-func (r *manifestReader) markPoliciesInHelmValuesSkipped(o *kubeObject) {
-	if o.Spec == nil || !r.options.SkipUnreadableInput {
+// skipHelmValues looks for policies in the values that the Helm release o
+// passes to its chart. Such policies are not evaluated, so it adds them to
+// Set.SkippedInputs.
+func (r *manifestReader) skipHelmValues(o *kubeObject) {
+	if o.Spec == nil || !r.options.SkipUnreadable {
 		return
 	}
 	if text := o.Spec.toJSON(); embeddedPolicyPattern().Match(text) {
 		at := r.objectOriginOf(o).FieldLocation("")
-		r.recordSkippedManifest(SkippedManifest{
-			File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy,
+		r.addSkipped(Skipped{
+			File: at.File, Line: at.Line, Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
 		}, text)
 	}

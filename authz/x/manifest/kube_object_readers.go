@@ -21,9 +21,9 @@ type kubeKindReader struct {
 	clusterScoped       bool
 	extraTopLevelFields []string // other than metadata, spec and status
 	readObject          func(r *manifestReader, o *kubeObject)
-	// affectsWherePoliciesApply is true if objects of this kind determine where
+	// affectsAttachment is true if objects of this kind determine where
 	// policies are enforced, and false if they only describe pods.
-	affectsWherePoliciesApply bool
+	affectsAttachment bool
 }
 
 // isRelevantToPolicies reports whether the Kubernetes object o can affect
@@ -83,7 +83,7 @@ func newKindHandlers() map[string]kubeKindReader {
 
 // A kubeObject is a Kubernetes object that is being read.
 type kubeObject struct {
-	kubeObjectWithUndecodedSpec
+	rawObject
 	objectDecoder
 	location        SourceLocation
 	rootNode        *documentNode
@@ -124,14 +124,14 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	r.recordDeployed(n, o.Kind)
 	h, known := r.kindHandlerFor(o)
 	if !known {
-		r.collectErrors(at, o.readMetadataAndReturnDisplayName(n), &o.objectDecoder)
+		r.collectErrors(at, o.readMetadata(n), &o.objectDecoder)
 		return
 	}
 	rest := *n
 	rest.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m yamlMappingEntry) bool {
 		return slices.Contains(h.extraTopLevelFields, m.name)
 	})
-	o.decode("", &rest, &o.kubeObjectWithUndecodedSpec)
+	o.decode("", &rest, &o.rawObject)
 	switch {
 	case o.Kind == "IstioOperator": // istioctl install needs no metadata
 	case o.Metadata.Name == "" && len(o.errs) == 0:
@@ -144,22 +144,22 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	}
 	if o.Metadata.Name != "" && o.isRelevantToPolicies() {
 		key := o.String()
-		if first, ok := r.firstDefinitionByObject[key]; ok {
+		if first, ok := r.definitions[key]; ok {
 			o.firstDefinition = &first
 		} else {
-			r.firstDefinitionByObject[key] = firstDefinitionLocation{
-				o.location, r.loadedManifests.indexForNextObjectOfKind(o.Kind), r.placement.deployment,
+			r.definitions[key] = firstDefinitionLocation{
+				o.location, r.set.nextIndex(o.Kind), r.placement.deployment,
 			}
 		}
 	}
 	if isPolicyKind(o.Kind) {
 		before := len(o.errs)
-		o.rejectUnresolvedTemplateVars("metadata.name", n.memberValue("metadata").memberValue("name"))
-		o.rejectUnresolvedTemplateVars("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
-		o.rejectUnresolvedTemplateVars("spec", o.Spec)
+		o.checkVariables("metadata.name", n.memberValue("metadata").memberValue("name"))
+		o.checkVariables("metadata.namespace", n.memberValue("metadata").memberValue("namespace"))
+		o.checkVariables("spec", o.Spec)
 		if r.maySkipInvalidFile() && len(o.errs) > before {
 			r.skipTemplatedPolicy(o, o.errs[before].Problem)
-			delete(r.firstDefinitionByObject, o.String())
+			delete(r.definitions, o.String())
 			return
 		}
 	}
@@ -167,7 +167,7 @@ func (r *manifestReader) readObject(at SourceLocation, n *documentNode, kind, ve
 	h.readObject(r, o)
 	// A Job only sends requests, so no policy depends on it.
 	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) {
-		r.recordNonManifestInput(at, o.String(), "is invalid: "+o.errs[0].Problem)
+		r.addNonManifest(at, o.String(), "is invalid: "+o.errs[0].Problem)
 		return
 	}
 	r.collectErrors(at, o.String(), &o.objectDecoder)
@@ -179,20 +179,20 @@ func (r *manifestReader) recordMissingNamespace(o *kubeObject) {
 	if r.options.Namespace != defaultNamespace {
 		return
 	}
-	r.loadedManifests.objectsWithoutNamespace[o.Kind+"/"+o.Metadata.Name] = true
+	r.set.unnamespaced[o.Kind+"/"+o.Metadata.Name] = true
 	if isPolicyKind(o.Kind) {
 		r.unplacedPolicies = append(r.unplacedPolicies, r.newMeshObject(o.location, o.rootNode, o.Kind))
 	}
-	if !r.readersByKubernetesKind[o.Kind].affectsWherePoliciesApply {
-		r.loadedManifests.objectsWithoutNamespace["Workload/"] = true
+	if !r.readers[o.Kind].affectsAttachment {
+		r.set.unnamespaced["Workload/"] = true
 	}
 }
 
-// rejectUnresolvedTemplateVars reports the unresolved template placeholders in
-// n. A policy with such a placeholder would refer to a namespace or client that
-// does not exist.
-func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) {
-	if n.isFreeOfPlaceholders() {
+// checkVariables reports the unresolved template placeholders in n. A policy
+// with such a placeholder would refer to a namespace or client that does not
+// exist.
+func (o *kubeObject) checkVariables(path string, n *documentNode) {
+	if n.isLiteral() {
 		return // common case; avoids building paths
 	}
 	if n.kind == kindString && placeholderPattern().MatchString(n.scalarText) {
@@ -200,23 +200,22 @@ func (o *kubeObject) rejectUnresolvedTemplateVars(path string, n *documentNode) 
 			placeholderPattern().FindString(n.scalarText))
 	}
 	for i := range n.objectMembers {
-		o.rejectUnresolvedTemplateVars(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
+		o.checkVariables(path+"."+n.objectMembers[i].name, n.objectMembers[i].value)
 	}
 	for i, item := range n.listItems {
-		o.rejectUnresolvedTemplateVars(listItemPath(path, i), item)
+		o.checkVariables(listItemPath(path, i), item)
 	}
 }
 
-// isFreeOfPlaceholders reports whether no string in n contains a template
-// placeholder.
-func (n *documentNode) isFreeOfPlaceholders() bool {
+// isLiteral reports whether no string in n contains a template placeholder.
+func (n *documentNode) isLiteral() bool {
 	return n == nil ||
 		(n.kind != kindString || !strings.ContainsAny(n.scalarText, "${") ||
 			!placeholderPattern().MatchString(n.scalarText)) &&
 			!slices.ContainsFunc(n.objectMembers, func(m yamlMappingEntry) bool {
-				return !m.value.isFreeOfPlaceholders()
+				return !m.value.isLiteral()
 			}) &&
-			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isFreeOfPlaceholders() })
+			!slices.ContainsFunc(n.listItems, func(i *documentNode) bool { return !i.isLiteral() })
 }
 
 func isPolicyKind(kind string) bool {
@@ -227,7 +226,7 @@ func isPolicyKind(kind string) bool {
 // security.istio.io.
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
-func (o *kubeObject) readMetadataAndReturnDisplayName(n *documentNode) string {
+func (o *kubeObject) readMetadata(n *documentNode) string {
 	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
 		n.memberValue("metadata").stringField("namespace")
 	return o.String()
@@ -241,14 +240,13 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 	if !ok {
 		group, version = "", o.APIVersion
 	}
-	h, known := r.readersByKubernetesKind[o.Kind]
+	h, known := r.readers[o.Kind]
 	foreignGroup := group != "" && !strings.Contains(group, "istio") &&
 		// Such as Linkerd's policy.linkerd.io.
 		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
-		r.recordUnusedFileOrObject(o.location, o.readMetadataAndReturnDisplayName(o.rootNode),
-			"is not needed by this command")
+		r.addUnused(o.location, o.readMetadata(o.rootNode), "is not needed by this command")
 		return h, false
 	case known && h.apiGroup == group && slices.Contains(h.supportedVersions, version):
 		return h, true
@@ -262,7 +260,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 				"PeerAuthentication", o.Kind, group)
 		return h, false
 	}
-	for kind, meant := range r.readersByKubernetesKind {
+	for kind, meant := range r.readers {
 		if meant.apiGroup == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
 			o.objectDecoder.addErrorAt("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
 			return h, false
@@ -272,7 +270,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 		r.readPeerAuthentication(o.location, o.rootNode)
 		return h, false
 	}
-	name := o.readMetadataAndReturnDisplayName(o.rootNode)
+	name := o.readMetadata(o.rootNode)
 	switch {
 	case mesh.IsMeshGroup(group):
 		if r.readMeshObject(o.location, o.rootNode, o.Kind) {
@@ -283,7 +281,7 @@ func (r *manifestReader) kindHandlerFor(o *kubeObject) (kubeKindReader, bool) {
 	default:
 		r.readWrapper(o)
 	}
-	r.recordUnusedFileOrObject(o.location, name, "does not affect authorization")
+	r.addUnused(o.location, name, "does not affect authorization")
 	return h, false
 }
 
@@ -309,10 +307,9 @@ func (r *manifestReader) readPolicy(o *kubeObject) {
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations, Spec: spec,
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
-		return samePolicy(&r.loadedManifests.Policies[first].Policy, &p)
+		return samePolicy(&r.set.Policies[first].Policy, &p)
 	}) {
-		r.loadedManifests.Policies = append(r.loadedManifests.Policies,
-			Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
+		r.set.Policies = append(r.set.Policies, Policy{Policy: p, objectSourceFileInfo: r.objectOriginOf(o)})
 	}
 }
 
@@ -320,9 +317,9 @@ func (r *manifestReader) readAuthentication(o *kubeObject) {
 	spec := &securityv1beta1.RequestAuthentication{}
 	o.decodeProto("spec", o.Spec, spec, false)
 	if !r.checkDuplicate(o, func(first int) bool {
-		return proto.Equal(r.loadedManifests.Authentications[first].Spec, spec)
+		return proto.Equal(r.set.Authentications[first].Spec, spec)
 	}) {
-		r.loadedManifests.Authentications = append(r.loadedManifests.Authentications, RequestAuthentication{
+		r.set.Authentications = append(r.set.Authentications, RequestAuthentication{
 			RequestAuthentication: istio.RequestAuthentication{
 				Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: spec,
 			}, objectSourceFileInfo: r.objectOriginOf(o),

@@ -4,7 +4,7 @@ package manifest
 // Fields of type ignoredInputField, and the names listed in an "others" tag,
 // are accepted but not read.
 
-type kubeObjectWithUndecodedSpec struct {
+type rawObject struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
 	Metadata   objectMeta        `json:"metadata"`

@@ -14,17 +14,17 @@ import (
 // kustomizeSources holds the policies and patches in the files that a
 // kustomization includes, directly or through other kustomizations.
 type kustomizeSources struct {
-	objectsByKindAndName map[string][]*parsedDocument // by kind/name
-	patchesByKindAndName map[string][]*parsedDocument // by kind/name, in application order
-	// locationsOfInlineOrJSONPatches holds the locations of policy patches that
-	// are inline in a kustomization or are lists of JSON patch operations.
-	locationsOfInlineOrJSONPatches []SourceLocation
-	visitedDirs                    map[string]bool
+	objects map[string][]*parsedDocument // by kind/name
+	patches map[string][]*parsedDocument // by kind/name, in application order
+	// patchLocations holds the locations of policy patches that are inline in a
+	// kustomization or are lists of JSON patch operations.
+	patchLocations []SourceLocation
+	visitedDirs    map[string]bool
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
 	w := &kustomizeSources{
-		objectsByKindAndName: map[string][]*parsedDocument{}, patchesByKindAndName: map[string][]*parsedDocument{},
+		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{},
 		visitedDirs: map[string]bool{},
 	}
 	w.addDir(dir)
@@ -45,15 +45,15 @@ func (w *kustomizeSources) addDir(dir string) {
 				continue
 			}
 			for _, d := range policiesInFile(path) {
-				w.objectsByKindAndName[d.kindAndName()] = append(w.objectsByKindAndName[d.kindAndName()], d)
+				w.objects[d.kindAndName()] = append(w.objects[d.kindAndName()], d)
 			}
 		}
 	}
 	merged, others := readKustomizationPolicyPatches(dir)
 	for _, d := range merged {
-		w.patchesByKindAndName[d.kindAndName()] = append(w.patchesByKindAndName[d.kindAndName()], d)
+		w.patches[d.kindAndName()] = append(w.patches[d.kindAndName()], d)
 	}
-	w.locationsOfInlineOrJSONPatches = append(w.locationsOfInlineOrJSONPatches, others...)
+	w.patchLocations = append(w.patchLocations, others...)
 }
 
 func (d *parsedDocument) kindAndName() string {
@@ -108,9 +108,9 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 // A kustomizedPolicySources records the sources from which a kustomization
 // built one policy.
 type kustomizedPolicySources struct {
-	renderedPolicy                 *documentNode
-	baseAndPatchDocuments          []*parsedDocument // the base object, then its patches
-	locationsOfInlineOrJSONPatches []SourceLocation
+	renderedPolicy *documentNode
+	documents      []*parsedDocument // the base object, then its patches
+	patchLocations []SourceLocation
 }
 
 // findKustomizeSourceOfObject finds the source object from which o was built.
@@ -120,11 +120,11 @@ func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedP
 	if r.kustomizeSources == nil {
 		return nil
 	}
-	all := r.kustomizeSources.objectsByKindAndName[o.Kind+"/"+o.Metadata.Name]
+	all := r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name]
 	// Try the longest substring first.
 	for size := len(o.Metadata.Name) - 1; all == nil && size > 0; size-- {
 		for from := 0; from+size <= len(o.Metadata.Name); from++ {
-			all = append(all, r.kustomizeSources.objectsByKindAndName[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
+			all = append(all, r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
 		}
 	}
 	if all == nil {
@@ -143,8 +143,8 @@ func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedP
 		}
 	}
 	return &kustomizedPolicySources{
-		o.rootNode, append(all[:1:1], r.kustomizeSources.patchesByKindAndName[all[0].kindAndName()]...),
-		r.kustomizeSources.locationsOfInlineOrJSONPatches,
+		o.rootNode, append(all[:1:1], r.kustomizeSources.patches[all[0].kindAndName()]...),
+		r.kustomizeSources.patchLocations,
 	}
 }
 
@@ -156,15 +156,15 @@ func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedP
 // contains the field's final value. If there is none, it returns the location
 // of the patch that most likely set the value.
 func (w *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
-	built, by := w.renderedPolicy.valueAtPath(field), w.baseAndPatchDocuments[0]
+	built, by := w.renderedPolicy.valueAtPath(field), w.documents[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
-	for _, d := range slices.Backward(w.baseAndPatchDocuments) {
+	for _, d := range slices.Backward(w.documents) {
 		if !found && documentNodesEqual(d.valueAtPath(field), built) {
 			by, found = d, true
 		}
 	}
-	if !found && len(w.locationsOfInlineOrJSONPatches) > 0 {
-		return w.locationsOfInlineOrJSONPatches[len(w.locationsOfInlineOrJSONPatches)-1]
+	if !found && len(w.patchLocations) > 0 {
+		return w.patchLocations[len(w.patchLocations)-1]
 	}
 	return by.fieldLocation(field)
 }

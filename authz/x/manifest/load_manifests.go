@@ -35,12 +35,12 @@ type Options struct {
 	// several times for one directory. If BuildKustomization is nil or returns an error, the
 	// directory's files are read unmodified.
 	BuildKustomization func(folder string) ([]byte, error)
-	// SkipUnreadableInput makes Load skip unreadable input that it finds in
+	// SkipUnreadable makes Load skip unreadable input that it finds in
 	// directories, even if that input could change a decision. Such input is
 	// listed in [Set.SkippedInputs], which the caller must report. If
-	// SkipUnreadableInput is false, it is an error. SkipUnreadableInput also
-	// makes Load read only what kustomize, Flux and Argo CD would deploy.
-	SkipUnreadableInput bool
+	// SkipUnreadable is false, it is an error. SkipUnreadable also makes Load
+	// read only what kustomize, Flux and Argo CD would deploy.
+	SkipUnreadable bool
 	// Cache, if non-nil, keeps parsed input for later calls. It must not be
 	// used by concurrent calls.
 	Cache *ParseCache
@@ -74,7 +74,7 @@ func Load(paths []string, o Options) (*Set, error) {
 		patchFiles:         map[string]bool{},
 		excludePatterns:    o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
 	}
-	w.walkedDirs, w.seenFilesByAbsPath = map[string]bool{}, map[string]bool{}
+	w.walkedDirs, w.seenFiles = map[string]bool{}, map[string]bool{}
 	w.included = map[string]map[string]bool{}
 	var err error
 	if w.workDir, err = os.Getwd(); err != nil {
@@ -89,7 +89,7 @@ func Load(paths []string, o Options) (*Set, error) {
 	}
 	set, err := w.waitForManifests()
 	if set != nil {
-		set.ExcludePatternsThatMatchedFiles = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
+		set.MatchedExcludes = slices.Sorted(maps.Keys(w.matchedExcludePatterns))
 	}
 	return set, err
 }
@@ -119,8 +119,8 @@ type inputFileWalker struct {
 
 	runKustomize func(folder string) ([]byte, error)
 
-	workDir                        string
-	walkedDirs, seenFilesByAbsPath map[string]bool // keyed by absolute path
+	workDir               string
+	walkedDirs, seenFiles map[string]bool // keyed by absolute path
 	// kustomizationDirs and appliedDirs list the directories under the current
 	// input path that have a kustomization, and that Flux or Argo CD applies.
 	kustomizationDirs []string
@@ -165,7 +165,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 			w.enqueueError("standard input", err.Error())
 			return
 		}
-		if !w.countTowardInputSizeLimit("standard input", int64(len(data))) {
+		if !w.chargeSize("standard input", int64(len(data))) {
 			return
 		}
 		w.enqueueSource(func() (SourceFile, error) {
@@ -196,7 +196,7 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 			}
 			w.enqueueError(path, "no manifests found (*.yaml, *.yml, *.json)")
 		}
-	case w.countTowardInputSizeLimit(path, info.Size()):
+	case w.chargeSize(path, info.Size()):
 		w.readFile(path, false)
 		w.followApplications(filepath.Dir(path), path, filepath.Dir(path), readFileWithinLimit(path))
 		w.readFoundFiles(filepath.Dir(path))
@@ -206,8 +206,8 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 // addFoundFile adds a file to the list that readFoundFiles reads, unless the
 // file is already known.
 func (w *inputFileWalker) addFoundFile(name string, size int64) {
-	if w.fileCount++; !w.seenFilesByAbsPath[w.absPath(name)] {
-		w.seenFilesByAbsPath[w.absPath(name)] = true
+	if w.fileCount++; !w.seenFiles[w.absPath(name)] {
+		w.seenFiles[w.absPath(name)] = true
 		w.foundFiles = append(w.foundFiles, pendingManifestFile{name, size})
 	}
 }
@@ -218,7 +218,7 @@ func (w *inputFileWalker) addFoundFile(name string, size int64) {
 func (w *inputFileWalker) readFoundFiles(root string) {
 	var placements map[string][]placement
 	var deployed map[string]bool
-	if w.resultReceiver.options.SkipUnreadableInput {
+	if w.resultReceiver.options.SkipUnreadable {
 		placements = w.planDeployments(root)
 		deployed = w.deployedFiles(root)
 	} else {
@@ -231,7 +231,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 		switch {
 		case w.patchFiles[filepath.Clean(f.name)]:
 			w.enqueue(func(r *manifestReader) {
-				r.recordNonManifestInput(SourceLocation{File: f.name}, "file", "is a kustomize patch")
+				r.addNonManifest(SourceLocation{File: f.name}, "file", "is a kustomize patch")
 			})
 			continue
 		case all == nil && placements != nil && w.belongsToKustomization(f.name):
@@ -240,7 +240,7 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 			all = []placement{{}}
 		}
 		for _, at := range all {
-			if w.countTowardInputSizeLimit(f.name, f.size) {
+			if w.chargeSize(f.name, f.size) {
 				w.enqueue(func(r *manifestReader) { r.placement = at })
 				w.readFile(f.name, true)
 			}
@@ -251,10 +251,10 @@ func (w *inputFileWalker) readFoundFiles(root string) {
 	w.followedFiles, w.followedDirs = 0, 0
 }
 
-// countTowardInputSizeLimit adds the size of a manifest file to the total size
-// of all files, before the file is read. It returns false if the total exceeds
-// maxInputBytes, and records an error the first time that happens.
-func (w *inputFileWalker) countTowardInputSizeLimit(file string, size int64) bool {
+// chargeSize adds the size of a manifest file to the total size of all files,
+// before the file is read. It returns false if the total exceeds maxInputBytes,
+// and records an error the first time that happens.
+func (w *inputFileWalker) chargeSize(file string, size int64) bool {
 	before := w.totalBytes
 	w.totalBytes += size
 	if w.totalBytes > maxInputBytes && before <= maxInputBytes {
@@ -287,7 +287,7 @@ func (w *inputFileWalker) walkDir(path string) {
 		if w.isExcluded(name) {
 			w.fileCount++
 			w.enqueue(func(r *manifestReader) {
-				r.recordUnusedFileOrObject(SourceLocation{File: name}, "file or directory", "is excluded")
+				r.addUnused(SourceLocation{File: name}, "file or directory", "is excluded")
 			})
 			continue
 		}
@@ -295,7 +295,7 @@ func (w *inputFileWalker) walkDir(path string) {
 		switch {
 		case err != nil && e.Type()&os.ModeSymlink != 0 && !isManifest(name):
 			w.enqueue(func(r *manifestReader) {
-				r.recordUnusedFileOrObject(SourceLocation{File: name}, "link", "is a broken symbolic link")
+				r.addUnused(SourceLocation{File: name}, "link", "is a broken symbolic link")
 			})
 		case err != nil:
 			w.enqueueError(name, errorWithoutPath(err))
@@ -303,7 +303,7 @@ func (w *inputFileWalker) walkDir(path string) {
 			w.walkDir(name)
 		case isManifest(name):
 			w.addFoundFile(name, info.Size())
-		case w.resultReceiver.options.SkipUnreadableInput && isTemplateFile(name) &&
+		case w.resultReceiver.options.SkipUnreadable && isTemplateFile(name) &&
 			textDefinesIstioPolicies(bytes.ReplaceAll(readFileWithinLimit(name), []byte("  "), nil)):
 			w.fileCount++
 			w.enqueue(func(r *manifestReader) {
@@ -311,7 +311,7 @@ func (w *inputFileWalker) walkDir(path string) {
 			})
 		default:
 			w.enqueue(func(r *manifestReader) {
-				r.recordUnusedFileOrObject(SourceLocation{File: name}, "file",
+				r.addUnused(SourceLocation{File: name}, "file",
 					"does not have a .yaml, .yml or .json extension")
 			})
 		}
@@ -347,30 +347,30 @@ func errorWithoutPath(err error) string {
 // the objects in each YAML or JSON document, collects errors, and builds the
 // resulting [Set].
 type manifestReader struct {
-	options                 Options
-	readersByKubernetesKind map[string]kubeKindReader
-	loadedManifests         Set
-	errors                  Errors
-	// currentFileIsFromDirScan is true if the current file was found in a
-	// directory, so it may be unrelated to policies.
-	currentFileIsFromDirScan bool
-	firstDefinitionByObject  map[string]firstDefinitionLocation // by kind, namespace and name
-	meshConfigLocation       SourceLocation
+	options Options
+	readers map[string]kubeKindReader
+	set     Set
+	errors  Errors
+	// fromDirScan is true if the current file was found in a directory, so it
+	// may be unrelated to policies.
+	fromDirScan        bool
+	definitions        map[string]firstDefinitionLocation // by kind, namespace and name
+	meshConfigLocation SourceLocation
 	// kustomizeSources holds the source files of the kustomization whose output
 	// is being read, if any.
-	kustomizeSources     *kustomizeSources
-	currentObjectSpan    sourceSpan // of the object being read
-	fieldLineFinder      *fieldLineFinder
-	invalidObjects       []invalidObject
-	inputPaths           map[string]bool  // paths passed to Load
-	deferredEnvoyConfigs []parsedDocument // Envoy configs found in subdirectories
-	structFieldCache     structFieldCache
+	kustomizeSources  *kustomizeSources
+	currentObjectSpan sourceSpan // of the object being read
+	fieldLineFinder   *fieldLineFinder
+	invalidObjects    []invalidObject
+	inputPaths        map[string]bool  // paths passed to Load
+	envoyConfigs      []parsedDocument // Envoy configs found in subdirectories
+	structFieldCache  structFieldCache
 
-	placement                placement // of the current file
-	deployed                 map[string]*deploymentContent
-	meshConfigDeployment     string
-	unplacedPolicies         []*meshObject       // those without a namespace
-	valuesByTemplateVariable map[string][]string // possible values of ${...} placeholders
+	placement            placement // of the current file
+	deployed             map[string]*deploymentContent
+	meshConfigDeployment string
+	unplacedPolicies     []*meshObject       // those without a namespace
+	variables            map[string][]string // possible values of ${...} placeholders
 }
 
 // defaultNamespace is the namespace that kubectl uses by default.
@@ -379,24 +379,24 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, readersByKubernetesKind: newKindHandlers(),
-		firstDefinitionByObject: map[string]firstDefinitionLocation{},
-		fieldLineFinder:         &fieldLineFinder{},
-		structFieldCache:        structFieldCache{},
+		options: o, readers: newKindHandlers(),
+		definitions:      map[string]firstDefinitionLocation{},
+		fieldLineFinder:  &fieldLineFinder{},
+		structFieldCache: structFieldCache{},
 	}
-	r.loadedManifests.routing = newRouting()
+	r.set.routing = newRouting()
 	r.deployed = map[string]*deploymentContent{}
-	r.loadedManifests.podTemplates = map[istio.Object]PodTemplate{}
-	r.valuesByTemplateVariable = map[string][]string{}
-	r.loadedManifests.objectsWithoutNamespace = map[string]bool{}
-	r.loadedManifests.parsedMeshResources = parsedMeshResources{
-		namespaceLabels: map[string]labels{}, conflictingNamespaces: map[string]bool{},
-		targetPortMappings:       map[portResolutionKey]string{},
-		ingressUseWaypointLabels: map[istio.Object]labels{}, serviceAddresses: map[istio.Object]netip.Addr{},
+	r.set.podTemplates = map[istio.Object]PodTemplate{}
+	r.variables = map[string][]string{}
+	r.set.unnamespaced = map[string]bool{}
+	r.set.resources = resources{
+		namespaceLabels: map[string]labels{}, conflicts: map[string]bool{},
+		targetPortMappings: map[portResolutionKey]string{},
+		ingressLabels:      map[istio.Object]labels{}, serviceAddresses: map[istio.Object]netip.Addr{},
 		serviceEntryHosts: map[istio.Object][]string{}, sniffedPorts: map[portResolutionKey]bool{},
 		unlabeledNamespaces: map[string]bool{}, allowedRoutes: map[istio.Object]mesh.AllowedRoutes{},
 		rejectingWaypoints: map[istio.Object]*istio.Object{},
-		podLabelsByGateway: map[istio.Object]labels{}, errorsOfInvalidObjects: map[istio.Object]*Error{},
+		podLabelsByGateway: map[istio.Object]labels{}, objectErrors: map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -405,18 +405,16 @@ func (r *manifestReader) addFileError(file, problem string) {
 	r.errors = append(r.errors, &Error{SourceLocation: SourceLocation{File: file}, Problem: problem})
 }
 
-func (r *manifestReader) recordUnusedFileOrObject(at SourceLocation, subject, reason string) {
-	r.loadedManifests.IgnoredInputs = append(r.loadedManifests.IgnoredInputs,
-		UnusedFileOrObject{at, subject, reason})
+func (r *manifestReader) addUnused(at SourceLocation, subject, reason string) {
+	r.set.IgnoredInputs = append(r.set.IgnoredInputs, UnusedInput{at, subject, reason})
 }
 
-// recordNonManifestInput records a file or document that was found in a
-// directory but cannot be read as a manifest, such as the configuration of
-// another tool. It adds an entry to Set.IgnoredInputs and increments
-// Set.NonManifestInputCount.
-func (r *manifestReader) recordNonManifestInput(at SourceLocation, subject, reason string) {
-	r.loadedManifests.NonManifestInputCount++
-	r.recordUnusedFileOrObject(at, subject, reason)
+// addNonManifest records a file or document that was found in a directory but
+// cannot be read as a manifest, such as the configuration of another tool. It
+// adds an entry to Set.IgnoredInputs and increments Set.NonManifests.
+func (r *manifestReader) addNonManifest(at SourceLocation, subject, reason string) {
+	r.set.NonManifests++
+	r.addUnused(at, subject, reason)
 }
 
 func (r *manifestReader) finishManifestSet() (*Set, error) {
@@ -428,8 +426,8 @@ func (r *manifestReader) finishManifestSet() (*Set, error) {
 	if len(r.errors) > 0 {
 		return nil, r.errors
 	}
-	r.finalizeListOfSkippedManifests()
-	return &r.loadedManifests, nil
+	r.finishSkipped()
+	return &r.set, nil
 }
 
 // policyKindPattern matches, in unparsed text, the policy kinds, which must
@@ -462,26 +460,26 @@ var meshConfigPattern = lazyregexp.New(
 // syntax errors.
 func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	template := bytes.Contains(data, []byte("{{"))
-	places := func(m [][]byte) bool { return r.readersByKubernetesKind[string(m[1])].affectsWherePoliciesApply }
+	places := func(m [][]byte) bool { return r.readers[string(m[1])].affectsAttachment }
 	switch {
 	case template && r.maySkipInvalidFile():
 		r.skipFile(file, data, skipReasonHelmTemplate)
 	case r.maySkipInvalidFile() && textDefinesIstioPolicies(data) && placeholderPattern().Match(data):
 		r.skipFile(file, data, skipReasonPlaceholders)
-	case textDefinesIstioPolicies(data) || !r.currentFileIsFromDirScan:
+	case textDefinesIstioPolicies(data) || !r.fromDirScan:
 		if template {
 			r.addFileError(file, skipReasonHelmTemplate)
 		}
 		return template
 	case template:
-		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
+		r.addNonManifest(SourceLocation{File: file}, "file", skipReasonHelmTemplate)
 	case meshConfigPattern().Match(data),
 		!r.maySkipInvalidFile() && slices.ContainsFunc(kindLinePattern().FindAllSubmatch(data, -1), places):
 		return false
 	case r.maySkipInvalidFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
-		r.recordNonManifestInput(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
-		r.recordSkippedManifest(SkippedManifest{
-			File: file, ImpactOnAuthorization: ImpactUnknown,
+		r.addNonManifest(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
+		r.addSkipped(Skipped{
+			File: file, Impact: ImpactUnknown,
 			Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
@@ -506,25 +504,25 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	kind := n.stringField("kind")
 	switch {
 	case isEnvoyConfig(n) && r.maySkipInvalidFile() && !r.inputPaths[filepath.Dir(at.File)]:
-		r.deferredEnvoyConfigs = append(r.deferredEnvoyConfigs, parsedDocument{location: at, documentNode: n})
+		r.envoyConfigs = append(r.envoyConfigs, parsedDocument{location: at, documentNode: n})
 	case isEnvoyConfig(n):
 		r.readEnvoyConfig(at, n)
-	case r.currentFileIsFromDirScan && isHelmValuesOfNonIstiodChart(at.File, n):
-		r.recordNonManifestInput(at, "document", "has the values of a chart that does not install istiod")
-	case r.currentFileIsFromDirScan && r.isOtherToolConfig(n, kind):
+	case r.fromDirScan && isOtherChartValues(at.File, n):
+		r.addNonManifest(at, "document", "has the values of a chart that does not install istiod")
+	case r.fromDirScan && r.isOtherToolConfig(n, kind):
 		if text := n.toJSON(); r.maySkipInvalidFile() && embeddedPolicyPattern().Match(text) &&
 			textDefinesIstioPolicies(text) {
-			r.recordSkippedManifest(SkippedManifest{
-				File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
+			r.addSkipped(Skipped{
+				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonEmbeddedPolicies,
 			}, text)
 		}
-		r.recordNonManifestInput(at, "document", "is not a Kubernetes resource")
-	case r.currentFileIsFromDirScan && isPatchFragment(n, kind),
+		r.addNonManifest(at, "document", "is not a Kubernetes resource")
+	case r.fromDirScan && isPatchFragment(n, kind),
 		kind == "Gateway" && n.memberValue("spec") == nil && isPatchFragment(n, kind):
-		r.recordNonManifestInput(at, "document", "is a patch for a "+kind)
+		r.addNonManifest(at, "document", "is a patch for a "+kind)
 		if isSecurityKind(kind) {
-			r.recordSkippedManifest(SkippedManifest{
-				File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: "is a patch for a policy",
+			r.addSkipped(Skipped{
+				File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: "is a patch for a policy",
 			}, n.toJSON())
 		}
 	case n.kind != kindObject:
@@ -534,13 +532,13 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case strings.HasSuffix(kind, "List") && n.memberValue("items") != nil:
 		r.readList(at, n, kind)
 	case n.memberValue("cases") != nil && kind == "":
-		r.recordUnusedFileOrObject(at, "document", "contains test cases")
+		r.addUnused(at, "document", "contains test cases")
 	case kind == "" && n.memberValue("apiVersion") == nil && isMeshConfig(n):
 		p := &objectDecoder{root: n}
 		r.readMeshConfig(p, "", n, at)
 		r.collectErrors(at, "MeshConfig", p)
-	case kind != "" && n.memberValue("apiVersion") == nil && r.currentFileIsFromDirScan && !isPolicyKind(kind):
-		r.recordNonManifestInput(at, kind, "has no apiVersion, so it cannot be applied")
+	case kind != "" && n.memberValue("apiVersion") == nil && r.fromDirScan && !isPolicyKind(kind):
+		r.addNonManifest(at, kind, "has no apiVersion, so it cannot be applied")
 	case kind != "" && n.memberValue("apiVersion") == nil:
 		r.errors = append(r.errors, &Error{SourceLocation: at, Object: kind, Problem: "apiVersion is missing"})
 	case kind == "":
@@ -561,7 +559,7 @@ func (r *manifestReader) isOtherToolConfig(n *documentNode, kind string) bool {
 	if n.kind != kindObject {
 		return true
 	}
-	_, read := r.readersByKubernetesKind[kind]
+	_, read := r.readers[kind]
 	meta, spec := n.memberValue("metadata") != nil, n.memberValue("spec") != nil
 	if n.memberValue("apiVersion") != nil { // Chart.yaml has an apiVersion too
 		return kind == "" && !meta && !spec

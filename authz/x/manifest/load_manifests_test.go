@@ -181,7 +181,7 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
 		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
-	if set, err := Load([]string{dir}, Options{}); err != nil || set.NonManifestInputCount != 5 ||
+	if set, err := Load([]string{dir}, Options{}); err != nil || set.NonManifests != 5 ||
 		len(set.Policies) != 1 {
 		t.Errorf("Load() = %+v, %v, want one policy and five skipped files", set, err)
 	}
@@ -225,11 +225,11 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.DefinitionConflicts) != 1 ||
-		set.NonManifestInputCount != 6 ||
-		strings.Join(set.ExcludePatternsThatMatchedFiles, " ") != "old" {
+		set.NonManifests != 6 ||
+		strings.Join(set.MatchedExcludes, " ") != "old" {
 		t.Errorf("Load() = %d policies, %d workloads, conflicts %v, %d skipped and exclusions %v, want 1, 2, one "+
 			"conflict, 6 and [old]", len(set.Policies), len(set.Mesh.Workloads), set.DefinitionConflicts,
-			set.NonManifestInputCount, set.ExcludePatternsThatMatchedFiles)
+			set.NonManifests, set.MatchedExcludes)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil ||
 		!strings.Contains(err.Error(), "conflicts with the definition at") {

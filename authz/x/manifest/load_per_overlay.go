@@ -43,12 +43,12 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	}
 	set, err := Load(paths, o)
 	v := multiEnvironmentLoader{
-		dirsDefiningSameObjects: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
+		overlappingDirs: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
 	}
 	if err == nil { // no conflicts, so there is one variant
 		return []OverlayManifests{{Set: set}}, nil
 	}
-	if !v.recordDirsWithDuplicateObjects(err) {
+	if !v.recordOverlap(err) {
 		return nil, err
 	}
 	if o.Cache == nil {
@@ -121,18 +121,17 @@ func (e *UnknownOverlayError) Error() string {
 // which pairs of directories conflict, so that the two are never loaded
 // together.
 type multiEnvironmentLoader struct {
-	conflictingDirs         []string // in input order
-	dirsDefiningSameObjects map[[2]string]bool
-	deployments             map[string]bool // the conflictingDirs that are deployments
-	loaded                  map[string]bool // those that an earlier variant includes
+	conflictingDirs []string // in input order
+	overlappingDirs map[[2]string]bool
+	deployments     map[string]bool // the conflictingDirs that are deployments
+	loaded          map[string]bool // those that an earlier variant includes
 }
 
-// recordDirsWithDuplicateObjects extracts from the load error err the pairs of
-// directories that define the same object differently, and stores them in v. It
-// returns false if loading the directories separately would not fix err. That
-// is the case if err includes any other problem, or if both definitions are in
-// one file.
-func (v *multiEnvironmentLoader) recordDirsWithDuplicateObjects(err error) bool {
+// recordOverlap extracts from the load error err the pairs of directories that
+// define the same object differently, and stores them in v. It returns false if
+// loading the directories separately would not fix err. That is the case if err
+// includes any other problem, or if both definitions are in one file.
+func (v *multiEnvironmentLoader) recordOverlap(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
 		return false
@@ -153,7 +152,7 @@ func (v *multiEnvironmentLoader) recordDirsWithDuplicateObjects(err error) bool 
 				v.conflictingDirs = append(v.conflictingDirs, f)
 			}
 		}
-		v.dirsDefiningSameObjects[[2]string{a, b}], v.dirsDefiningSameObjects[[2]string{b, a}] = true, true
+		v.overlappingDirs[[2]string{a, b}], v.overlappingDirs[[2]string{b, a}] = true, true
 	}
 	return true
 }
@@ -197,7 +196,7 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 		}) {
 			switch {
 			case f == variantDir:
-			case slices.ContainsFunc(taken, func(t string) bool { return v.dirsDefiningSameObjects[[2]string{t, f}] }):
+			case slices.ContainsFunc(taken, func(t string) bool { return v.overlappingDirs[[2]string{t, f}] }):
 				left[f] = true
 			default:
 				taken = append(taken, f)
@@ -211,15 +210,15 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 				with.Exclude = append(slices.Clip(with.Exclude), f)
 			}
 		}
-		known := len(v.dirsDefiningSameObjects)
+		known := len(v.overlappingDirs)
 		set, err := Load(paths, with)
 		if err == nil {
-			set.ExcludePatternsThatMatchedFiles = slices.DeleteFunc(set.ExcludePatternsThatMatchedFiles,
+			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes,
 				func(f string) bool { return left[f] })
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.
-		if !v.recordDirsWithDuplicateObjects(err) || len(v.dirsDefiningSameObjects) == known {
+		if !v.recordOverlap(err) || len(v.overlappingDirs) == known {
 			return nil, nil, err
 		}
 	}

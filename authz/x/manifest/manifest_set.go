@@ -25,13 +25,13 @@ type Set struct {
 	// in input order. Most inputs have either policies or chains.
 	FilterChains []FilterChain
 	// IgnoredInputs lists the files and objects that were not used.
-	IgnoredInputs []UnusedFileOrObject
-	// NonManifestInputCount is the number of entries in IgnoredInputs that were
-	// found in a directory but are not usable Kubernetes objects, such as Helm
-	// templates and the files of other tools.
-	NonManifestInputCount int
+	IgnoredInputs []UnusedInput
+	// NonManifests is the number of entries in IgnoredInputs that were found in
+	// a directory but are not usable Kubernetes objects, such as Helm templates
+	// and the files of other tools.
+	NonManifests int
 	// SkippedInputs lists the relevant input that could not be evaluated.
-	SkippedInputs []SkippedManifest
+	SkippedInputs []Skipped
 	// InvalidObjects holds the errors of the Services, Gateways, Namespaces and
 	// workloads that were found in directories and omitted because they are
 	// invalid. No policy refers to these objects.
@@ -39,9 +39,9 @@ type Set struct {
 	// DefinitionConflicts lists the Namespaces, Services and workloads that
 	// have conflicting definitions in the input.
 	DefinitionConflicts []DuplicateObjectConflict
-	// ExcludePatternsThatMatchedFiles lists the entries of Options.Exclude that
-	// matched a file or directory.
-	ExcludePatternsThatMatchedFiles []string
+	// MatchedExcludes lists the entries of Options.Exclude that matched a file
+	// or directory.
+	MatchedExcludes []string
 	// UnbuiltKustomizations lists the directories whose kustomization modifies
 	// objects but was not built. The applied objects differ from the files in
 	// these directories.
@@ -63,10 +63,10 @@ type Set struct {
 	peerAuthentications map[string][]peerAuthentication // by namespace
 	podTemplates        map[istio.Object]PodTemplate    // by workload
 
-	objectsWithoutNamespace map[string]bool // see HasObjectWithoutNamespace
+	unnamespaced map[string]bool // see HasUnnamespaced
 
-	lookupIndex         manifestLookupTables
-	parsedMeshResources parsedMeshResources // details that Mesh does not hold
+	lookupIndex manifestLookupTables
+	resources   resources // details that Mesh does not hold
 }
 
 // A Policy is an AuthorizationPolicy together with its location in the input.
@@ -82,15 +82,15 @@ type RequestAuthentication struct {
 	objectSourceFileInfo
 }
 
-// An UnusedFileOrObject is an object or file that was not used, together with
-// the reason.
-type UnusedFileOrObject struct {
+// An UnusedInput is an object or file that was not used, together with the
+// reason.
+type UnusedInput struct {
 	SourceLocation
 	ObjectOrFileName string // such as "ConfigMap shop/settings"
 	Reason           string
 }
 
-func (i UnusedFileOrObject) String() string {
+func (i UnusedInput) String() string {
 	return fmt.Sprintf("%s: %s: %s", i.SourceLocation, i.ObjectOrFileName, i.Reason)
 }
 
@@ -111,7 +111,7 @@ type objectSourceFileInfo struct {
 // the location of the nearest enclosing field.
 func (o objectSourceFileInfo) FieldLocation(field string) SourceLocation {
 	if o.kustomizeInputFiles != nil {
-		return o.kustomizeInputFiles.baseAndPatchDocuments[0].fieldLocation(field)
+		return o.kustomizeInputFiles.documents[0].fieldLocation(field)
 	}
 	p := o.location
 	if field != "" && o.fieldLineFinder != nil {
@@ -135,7 +135,7 @@ func (o objectSourceFileInfo) IsFieldWrittenInFile(field string) bool {
 	if o.fieldLineFinder == nil {
 		return false
 	}
-	_, exists := o.fieldLineFinder.reparse(&o.sourceSpan).findLineOfPath(field)
+	_, exists := o.fieldLineFinder.reparse(&o.sourceSpan).findLine(field)
 	return exists
 }
 
@@ -147,7 +147,7 @@ func (o objectSourceFileInfo) HasCommentAboveListItem(field string) bool {
 	}
 	n := o.fieldLineFinder.reparse(&o.sourceSpan).valueAtPath(field)
 	if o.kustomizeInputFiles != nil { // kustomize drops comments
-		n = o.kustomizeInputFiles.baseAndPatchDocuments[0].valueAtPath(field)
+		n = o.kustomizeInputFiles.documents[0].valueAtPath(field)
 	}
 	return n != nil && n.hasPrecedingComment
 }
@@ -161,9 +161,9 @@ func (s *Set) IstioPolicies() []istio.Policy {
 	return out
 }
 
-// ToIstioRequestAuthentications returns the RequestAuthentications in the form
-// that package istio accepts.
-func (s *Set) ToIstioRequestAuthentications() []istio.RequestAuthentication {
+// IstioAuthentications returns the RequestAuthentications in the form that
+// package istio accepts.
+func (s *Set) IstioAuthentications() []istio.RequestAuthentication {
 	out := make([]istio.RequestAuthentication, len(s.Authentications))
 	for i := range s.Authentications {
 		out[i] = s.Authentications[i].RequestAuthentication
@@ -171,9 +171,9 @@ func (s *Set) ToIstioRequestAuthentications() []istio.RequestAuthentication {
 	return out
 }
 
-// AddSourceLocationsToErrors converts an error from package istio to [Errors],
-// adding the locations of the fields that it names.
-func (s *Set) AddSourceLocationsToErrors(err error) error {
+// LocateErrors converts an error from package istio to [Errors], adding the
+// locations of the fields that it names.
+func (s *Set) LocateErrors(err error) error {
 	var out Errors
 	for _, one := range flattenErrors(err) {
 		e := &Error{Problem: one.Error()}

@@ -17,32 +17,32 @@ const labelTemplateHash = "pod-template-hash"
 
 type labels = map[string]string
 
-// A parsedMeshResources holds the Namespaces, Services and workloads that were
-// read from manifests. Services and workloads are added to istio.Mesh only
-// after all files have been read. They depend on their namespace's labels, and
-// the Namespace may appear later in the input.
+// A resources holds the Namespaces, Services and workloads that were read from
+// manifests. Services and workloads are added to istio.Mesh only after all
+// files have been read. They depend on their namespace's labels, and the
+// Namespace may appear later in the input.
 //
 // The struct also stores details that istio.Mesh has no fields for, such as
 // target ports.
-type parsedMeshResources struct {
-	namespaceLabels       map[string]labels
-	conflictingNamespaces map[string]bool // defined with different labels
-	services              []parsedService
-	workloads             []parsedWorkload
-	targetPortMappings    map[portResolutionKey]string
-	// ingressUseWaypointLabels holds the labels of each Service that has
+type resources struct {
+	namespaceLabels    map[string]labels
+	conflicts          map[string]bool // defined with different labels
+	services           []parsedService
+	workloads          []parsedWorkload
+	targetPortMappings map[portResolutionKey]string
+	// ingressLabels holds the labels of each Service that has
 	// istio.io/ingress-use-waypoint.
-	ingressUseWaypointLabels map[istio.Object]labels
-	serviceAddresses         map[istio.Object]netip.Addr
-	istioGatewaySelectors    []labels // pod labels of classic gateways
-	serviceEntryHosts        map[istio.Object][]string
-	sniffedPorts             map[portResolutionKey]bool
-	unlabeledNamespaces      map[string]bool                     // see Set.MayBeLabeled
-	allowedRoutes            map[istio.Object]mesh.AllowedRoutes // by Gateway
-	rejectingWaypoints       map[istio.Object]*istio.Object      // by Service
-	errorsOfInvalidObjects   map[istio.Object]*Error             // see Set.InvalidObjects
-	trafficPeers             clientAndDestinationIndex
-	podLabelsByGateway       map[istio.Object]labels // labels that a Gateway's pods inherit
+	ingressLabels       map[istio.Object]labels
+	serviceAddresses    map[istio.Object]netip.Addr
+	gatewaySelectors    []labels // pod labels of classic gateways
+	serviceEntryHosts   map[istio.Object][]string
+	sniffedPorts        map[portResolutionKey]bool
+	unlabeledNamespaces map[string]bool                     // see Set.MayBeLabeled
+	allowedRoutes       map[istio.Object]mesh.AllowedRoutes // by Gateway
+	rejectingWaypoints  map[istio.Object]*istio.Object      // by Service
+	objectErrors        map[istio.Object]*Error             // see Set.InvalidObjects
+	trafficPeers        nameIndex
+	podLabelsByGateway  map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
 // A portResolutionKey is the map key for resolving a Service port to a
@@ -52,7 +52,7 @@ type parsedMeshResources struct {
 //   - a workload and the name of a container port, which map to that port's
 //     number.
 //
-// The map is parsedMeshResources.targetPortMappings.
+// The map is resources.targetPortMappings.
 type portResolutionKey struct {
 	workloadOrService istio.Object
 	portNameOrNumber  string
@@ -77,12 +77,12 @@ func (r *manifestReader) readNamespace(o *kubeObject) {
 		return
 	}
 	if r.checkNamespaceConsistent(o) {
-		r.loadedManifests.parsedMeshResources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
+		r.set.resources.namespaceLabels[o.Metadata.Name] = o.Metadata.Labels
 	}
 	// A Namespace that was read from a cluster has all of its labels.
 	if len(meshRelevantNamespaceLabels(o.Metadata.Labels)) == 0 &&
 		o.rootNode.memberValue("metadata").memberValue("uid") == nil {
-		r.loadedManifests.parsedMeshResources.unlabeledNamespaces[o.Metadata.Name] = true
+		r.set.resources.unlabeledNamespaces[o.Metadata.Name] = true
 	}
 	r.readUnknownSettings(o)
 }
@@ -108,9 +108,9 @@ func (r *manifestReader) readService(o *kubeObject) {
 		}
 	}
 	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
-		r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object] = ip
+		r.set.resources.serviceAddresses[s.Object] = ip
 	}
-	r.loadedManifests.parsedMeshResources.services = append(r.loadedManifests.parsedMeshResources.services,
+	r.set.resources.services = append(r.set.resources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -126,13 +126,13 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 		},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
-	r.loadedManifests.parsedMeshResources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
-	r.loadedManifests.parsedMeshResources.serviceEntryHosts[s.Object] = spec.GetHosts()
+	r.set.resources.trafficPeers.addServiceEntryHosts(s.Object, spec.GetHosts())
+	r.set.resources.serviceEntryHosts[s.Object] = spec.GetHosts()
 	for _, a := range spec.GetAddresses() {
 		// Otherwise it is a CIDR range.
 		if ip, err := netip.ParseAddr(a); err == nil &&
-			!r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object].IsValid() {
-			r.loadedManifests.parsedMeshResources.serviceAddresses[s.Object] = ip
+			!r.set.resources.serviceAddresses[s.Object].IsValid() {
+			r.set.resources.serviceAddresses[s.Object] = ip
 		}
 	}
 	r.readUnknownSettings(o)
@@ -144,7 +144,7 @@ func (r *manifestReader) readServiceEntry(o *kubeObject) {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
 		}
 	}
-	r.loadedManifests.parsedMeshResources.services = append(r.loadedManifests.parsedMeshResources.services,
+	r.set.resources.services = append(r.set.resources.services,
 		parsedService{s, o.location, o.Metadata.Labels, to})
 }
 
@@ -153,14 +153,14 @@ func (r *manifestReader) addPort(s *istio.Service, number uint16, protocol mesh.
 	s.Ports = append(s.Ports, istio.Port{Number: number, HTTP: protocol != mesh.TCP})
 	if protocol == mesh.Sniffed {
 		key := portResolutionKey{s.Object, strconv.Itoa(int(number))}
-		r.loadedManifests.parsedMeshResources.sniffedPorts[key] = true
+		r.set.resources.sniffedPorts[key] = true
 	}
 }
 
 // IsSniffed reports whether a port of service declares no protocol, so that it
 // can carry both HTTP and TCP.
 func (s *Set) IsSniffed(service istio.Object, port uint16) bool {
-	return s.parsedMeshResources.sniffedPorts[portResolutionKey{service, strconv.Itoa(int(port))}]
+	return s.resources.sniffedPorts[portResolutionKey{service, strconv.Itoa(int(port))}]
 }
 
 func (r *manifestReader) readGateway(o *kubeObject) {
@@ -174,16 +174,16 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 		ServiceAccount: o.Metadata.Annotations["gateway.istio.io/service-account"],
 	}
 	if !r.checkDuplicate(o, func(first int) bool {
-		return first < len(r.loadedManifests.Mesh.Gateways) && r.loadedManifests.Mesh.Gateways[first] == g
+		return first < len(r.set.Mesh.Gateways) && r.set.Mesh.Gateways[first] == g
 	}) {
-		r.loadedManifests.Mesh.Gateways = append(r.loadedManifests.Mesh.Gateways, g)
-		r.loadedManifests.parsedMeshResources.allowedRoutes[istio.Object{Namespace: g.Namespace, Name: g.Name}] =
+		r.set.Mesh.Gateways = append(r.set.Mesh.Gateways, g)
+		r.set.resources.allowedRoutes[istio.Object{Namespace: g.Namespace, Name: g.Name}] =
 			allowedRoutes(o.Spec)
 		given := o.Metadata.Labels
 		if own := o.Spec.memberValue("infrastructure").memberValue("labels"); own != nil {
 			given = stringMap(own)
 		}
-		r.loadedManifests.parsedMeshResources.podLabelsByGateway[istio.Object{
+		r.set.resources.podLabelsByGateway[istio.Object{
 			Namespace: g.Namespace, Name: g.Name,
 		}] = given
 	}
@@ -215,8 +215,8 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
-		r.loadedManifests.parsedMeshResources.istioGatewaySelectors = append(
-			r.loadedManifests.parsedMeshResources.istioGatewaySelectors,
+		r.set.resources.gatewaySelectors = append(
+			r.set.resources.gatewaySelectors,
 			meta.Labels)
 	}
 	template := PodTemplate{Kind: o.Kind, Annotations: meta.Annotations, HostNetwork: pod.HostNetwork}
@@ -226,23 +226,21 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
 				at, to := portResolutionKey{workloadObject(meta.Namespace, meta.Name), name},
 					p.memberValue("containerPort").scalarText
-				if other, again := r.loadedManifests.parsedMeshResources.targetPortMappings[at]; again &&
-					other != to {
+				if other, again := r.set.resources.targetPortMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
-				r.loadedManifests.parsedMeshResources.targetPortMappings[at] = to
+				r.set.resources.targetPortMappings[at] = to
 			}
 		}
 	}
-	r.loadedManifests.parsedMeshResources.workloads = append(r.loadedManifests.parsedMeshResources.workloads,
-		parsedWorkload{
-			istio.Workload{
-				Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
-				ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
-			}, o.location, template, len(o.Metadata.OwnerReferences) > 0,
-		})
-	r.loadedManifests.parsedMeshResources.trafficPeers.addPodOrCronJob(o,
-		r.loadedManifests.parsedMeshResources.workloads[len(r.loadedManifests.parsedMeshResources.workloads)-1])
+	r.set.resources.workloads = append(r.set.resources.workloads, parsedWorkload{
+		istio.Workload{
+			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
+			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
+		}, o.location, template, len(o.Metadata.OwnerReferences) > 0,
+	})
+	r.set.resources.trafficPeers.addPodOrCronJob(o,
+		r.set.resources.workloads[len(r.set.resources.workloads)-1])
 }
 
 // ownerName returns the name of the controller, such as a Deployment or
@@ -262,24 +260,24 @@ func ownerName(meta *objectMeta) string {
 // resolveWaypoints determines the waypoint of each Service and workload. It is
 // called after all namespaces have been read.
 func (r *manifestReader) resolveWaypoints() {
-	m := &r.loadedManifests.Mesh
-	m.RootNamespace = r.loadedManifests.RootNamespace()
+	m := &r.set.Mesh
+	m.RootNamespace = r.set.RootNamespace()
 	// An input with Namespaces, Services and Gateways is assumed to describe
 	// the whole mesh. Any other input is partial.
-	m.Partial = len(r.loadedManifests.parsedMeshResources.namespaceLabels) == 0 ||
-		len(r.loadedManifests.parsedMeshResources.services) == 0 ||
+	m.Partial = len(r.set.resources.namespaceLabels) == 0 ||
+		len(r.set.resources.services) == 0 ||
 		len(m.Gateways) == 0 ||
-		len(r.loadedManifests.InvalidObjects) > 0
-	for name := range r.loadedManifests.parsedMeshResources.conflictingNamespaces {
-		delete(r.loadedManifests.parsedMeshResources.namespaceLabels, name)
+		len(r.set.InvalidObjects) > 0
+	for name := range r.set.resources.conflicts {
+		delete(r.set.resources.namespaceLabels, name)
 	}
 	r.resolveServices()
 	r.addDistinctWorkloadsToMesh()
-	r.loadedManifests.HasAllAuthentications = len(m.Services) > 0 && len(m.Workloads) > 0 &&
-		len(r.loadedManifests.parsedMeshResources.namespaceLabels) > 0
+	r.set.HasAllAuthentications = len(m.Services) > 0 && len(m.Workloads) > 0 &&
+		len(r.set.resources.namespaceLabels) > 0
 	r.findUnlabeledNamespaces()
 	r.recordUnplacedPolicies()
-	r.loadedManifests.parsedMeshResources.services, r.loadedManifests.parsedMeshResources.workloads = nil, nil
+	r.set.resources.services, r.set.resources.workloads = nil, nil
 }
 
 func workloadObject(namespace, name string) istio.Object {
@@ -289,11 +287,11 @@ func workloadObject(namespace, name string) istio.Object {
 // PodPort returns the port on the pods of w to which the given Service port
 // routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
-	to, ok := s.parsedMeshResources.targetPortMappings[portResolutionKey{service, strconv.Itoa(int(port))}]
+	to, ok := s.resources.targetPortMappings[portResolutionKey{service, strconv.Itoa(int(port))}]
 	if !ok {
 		return port // targetPort defaults to port
 	}
-	if name, ok := s.parsedMeshResources.targetPortMappings[portResolutionKey{workloadObject(w.Namespace, w.Name),
+	if name, ok := s.resources.targetPortMappings[portResolutionKey{workloadObject(w.Namespace, w.Name),
 		to}]; ok {
 		to = name
 	}
@@ -330,33 +328,33 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 // IngressUsesWaypoint reports whether ingress gateways send traffic for service
 // through its waypoint.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	m := &s.parsedMeshResources
-	return mesh.IngressUsesWaypoint(m.ingressUseWaypointLabels[service], m.namespaceLabels[service.Namespace])
+	m := &s.resources
+	return mesh.IngressUsesWaypoint(m.ingressLabels[service], m.namespaceLabels[service.Namespace])
 }
 
-// NamespaceDataplaneMode returns the data plane mode of the pods in namespace
-// that do not override it.
-func (s *Set) NamespaceDataplaneMode(namespace string) istio.Mode {
-	return s.parsedMeshResources.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
+// DataplaneMode returns the data plane mode of the pods in namespace that do
+// not override it.
+func (s *Set) DataplaneMode(namespace string) istio.Mode {
+	return s.resources.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
 }
 
 // NamespaceWaypoint returns the waypoint of the Services in namespace that do
 // not specify their own. The result known is false if the Namespace is not in
 // the input.
 func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known bool) {
-	return s.parsedMeshResources.resolveWaypoint(namespace, nil), s.parsedMeshResources.hasNamespace(namespace)
+	return s.resources.resolveWaypoint(namespace, nil), s.resources.hasNamespace(namespace)
 }
 
 // resolveWaypoint returns the waypoint of an object in namespace that has the
 // labels own, or nil if it has none.
-func (m *parsedMeshResources) resolveWaypoint(namespace string, own labels) *istio.Object {
+func (m *resources) resolveWaypoint(namespace string, own labels) *istio.Object {
 	if waypoint := m.labeledWaypoint(namespace, own); !m.waypointRejects(waypoint, namespace) {
 		return waypoint
 	}
 	return nil
 }
 
-func (m *parsedMeshResources) labeledWaypoint(namespace string, own labels) *istio.Object {
+func (m *resources) labeledWaypoint(namespace string, own labels) *istio.Object {
 	at, name := mesh.Waypoint(namespace, own, m.namespaceLabels[namespace])
 	if name == "" {
 		return nil
@@ -366,7 +364,7 @@ func (m *parsedMeshResources) labeledWaypoint(namespace string, own labels) *ist
 
 // dataplaneMode returns the data plane mode of w. It is unknown if it depends on
 // the labels of a Namespace that is not in the input.
-func (m *parsedMeshResources) dataplaneMode(w *parsedWorkload) istio.Mode {
+func (m *resources) dataplaneMode(w *parsedWorkload) istio.Mode {
 	mode := w.template.Mode(w.Labels, m.namespaceLabels[w.Namespace])
 	if mode == istio.NotInMesh && !m.hasNamespace(w.Namespace) && w.Labels[mesh.LabelDataplaneMode] == "" &&
 		w.template.Mode(w.Labels, EnrollmentLabels(istio.HasSidecar)) == istio.HasSidecar {
@@ -377,7 +375,7 @@ func (m *parsedMeshResources) dataplaneMode(w *parsedWorkload) istio.Mode {
 
 // hasNamespace reports whether the input defines the Namespace. If it does not,
 // the settings that depend on the Namespace's labels are unknown.
-func (m *parsedMeshResources) hasNamespace(namespace string) bool {
+func (m *resources) hasNamespace(namespace string) bool {
 	_, ok := m.namespaceLabels[namespace]
 	return ok
 }

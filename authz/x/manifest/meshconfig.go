@@ -49,7 +49,7 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 	mesh := o.rootNode.memberValue("data").memberValue("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
 		r.readWrapper(o)
-		r.recordUnusedFileOrObject(o.location, o.String(), "does not contain a MeshConfig")
+		r.addUnused(o.location, o.String(), "does not contain a MeshConfig")
 		return
 	}
 	first := mesh.line
@@ -78,9 +78,9 @@ func (r *manifestReader) readConfigMap(o *kubeObject) {
 // an IstioOperator, the Sail operator's Istio resource, or a Flux or Argo CD
 // release of the Helm chart. All other fields are ignored.
 func (r *manifestReader) readInstallConfig(o *kubeObject) {
-	r.markPoliciesInHelmValuesSkipped(o)
+	r.skipHelmValues(o)
 	if !installsIstiod(chartNameOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
-		r.recordUnusedFileOrObject(o.location, o.String(), "does not install istiod")
+		r.addUnused(o.location, o.String(), "does not install istiod")
 		return
 	}
 	for _, path := range []string{"meshConfig", "values.meshConfig", "source.helm.valuesObject.meshConfig"} {
@@ -98,13 +98,13 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 	if inner := n.memberValue("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
-	if r.currentFileIsFromDirScan {
-		n = r.dropBadFieldsUnrelatedToAuthz(path, n, at)
+	if r.fromDirScan {
+		n = r.dropIrrelevantFields(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
 	p.decodeProto(path, n, config, true)
-	if r.loadedManifests.MeshConfig != nil {
-		if !sameMeshConfig(r.loadedManifests.MeshConfig, config) {
+	if r.set.MeshConfig != nil {
+		if !sameMeshConfig(r.set.MeshConfig, config) {
 			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				duplicateDefinitionHint)
 			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
@@ -112,7 +112,7 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 		}
 		return
 	}
-	r.loadedManifests.MeshConfig, r.meshConfigLocation = config, at
+	r.set.MeshConfig, r.meshConfigLocation = config, at
 	r.meshConfigDeployment = r.placement.deployment
 }
 
@@ -121,10 +121,10 @@ var policyRelevantFields = []string{
 	"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization",
 }
 
-// dropBadFieldsUnrelatedToAuthz returns a copy of the MeshConfig n without the
-// fields that cannot be decoded and do not affect authorization. A repository
-// can contain MeshConfigs for many Istio releases.
-func (r *manifestReader) dropBadFieldsUnrelatedToAuthz(path string, n *documentNode, at SourceLocation) *documentNode {
+// dropIrrelevantFields returns a copy of the MeshConfig n without the fields
+// that cannot be decoded and do not affect authorization. A repository can
+// contain MeshConfigs for many Istio releases.
+func (r *manifestReader) dropIrrelevantFields(path string, n *documentNode, at SourceLocation) *documentNode {
 	out := *n
 	out.objectMembers = slices.DeleteFunc(slices.Clone(n.objectMembers), func(m yamlMappingEntry) bool {
 		one := objectDecoder{root: n}
@@ -132,7 +132,7 @@ func (r *manifestReader) dropBadFieldsUnrelatedToAuthz(path string, n *documentN
 			&meshconfig.MeshConfig{}, true)
 		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {
-			r.recordUnusedFileOrObject(at, "MeshConfig "+m.name, one.errs[0].Problem)
+			r.addUnused(at, "MeshConfig "+m.name, one.errs[0].Problem)
 		}
 		return left
 	})

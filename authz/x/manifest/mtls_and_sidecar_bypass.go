@@ -43,9 +43,9 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 		mtlsMode:       spec.memberValue("mtls").stringField("mode"),
 		mtlsModeByPort: map[string]string{},
 	}
-	if emptyIfHasTemplateVariable(namespace) == "" && r.options.SkipUnreadableInput {
-		r.recordSkippedManifest(SkippedManifest{
-			File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy, Reason: skipReasonPlaceholders,
+	if untemplated(namespace) == "" && r.options.SkipUnreadable {
+		r.addSkipped(Skipped{
+			File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: skipReasonPlaceholders,
 		}, n.toJSON())
 		return
 	}
@@ -55,13 +55,13 @@ func (r *manifestReader) readPeerAuthentication(at SourceLocation, n *documentNo
 			p.mtlsModeByPort[m.name] = m.value.stringField("mode")
 		}
 	}
-	if r.loadedManifests.peerAuthentications == nil {
-		r.loadedManifests.peerAuthentications = map[string][]peerAuthentication{}
+	if r.set.peerAuthentications == nil {
+		r.set.peerAuthentications = map[string][]peerAuthentication{}
 	}
 	if n.memberValue("metadata").stringField("namespace") == "" && r.options.Namespace == defaultNamespace {
 		r.unplacedPolicies = append(r.unplacedPolicies, r.newMeshObject(at, n, "PeerAuthentication"))
 	}
-	r.loadedManifests.peerAuthentications[namespace] = append(r.loadedManifests.peerAuthentications[namespace], p)
+	r.set.peerAuthentications[namespace] = append(r.set.peerAuthentications[namespace], p)
 }
 
 // MTLSModes returns the mutual TLS modes that a port of the workload w may

@@ -21,12 +21,12 @@ func (s *Set) Targets() []istio.Object {
 			Name: s.Mesh.Gateways[i].Name,
 		})
 	}
-	return append(out, s.objectsInPolicyTargetRefs()...)
+	return append(out, s.targetedObjects()...)
 }
 
-// NamespaceHasObjectOfKind reports whether the input has an object of the given
-// kind in namespace. The kind must be Service, ServiceEntry or Gateway.
-func (s *Set) NamespaceHasObjectOfKind(kind, namespace string) bool {
+// HasKind reports whether the input has an object of the given kind in
+// namespace. The kind must be Service, ServiceEntry or Gateway.
+func (s *Set) HasKind(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
 	}) ||
@@ -37,26 +37,26 @@ func (s *Set) NamespaceHasObjectOfKind(kind, namespace string) bool {
 // HasWorkloadPolicies reports whether any policy has no targetRefs and
 // therefore applies to pods.
 func (s *Set) HasWorkloadPolicies() bool {
-	return len(s.lazyLookupTables().selectorPoliciesByNamespace) > 0
+	return len(s.lazyLookupTables().selectorPolicies) > 0
 }
 
 // HasNamespace reports whether the input defines the named namespace or has a
 // workload, policy or target in it.
 func (s *Set) HasNamespace(name string) bool {
-	return s.parsedMeshResources.hasNamespace(name) ||
-		len(s.lazyLookupTables().workloadsByNamespace[name])+
-			len(s.lazyLookupTables().selectorPoliciesByNamespace[name]) > 0 ||
+	return s.resources.hasNamespace(name) ||
+		len(s.lazyLookupTables().workloads[name])+
+			len(s.lazyLookupTables().selectorPolicies[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
-// HasObjectWithoutNamespace reports whether the manifests define an object with
-// the given kind and name that has no metadata.namespace. The Set places such
-// an object in "default", although kubectl could apply it to any namespace.
+// HasUnnamespaced reports whether the manifests define an object with the given
+// kind and name that has no metadata.namespace. The Set places such an object
+// in "default", although kubectl could apply it to any namespace.
 //
 // To check for any workload without a namespace, pass the kind "Workload" and
 // an empty name.
-func (s *Set) HasObjectWithoutNamespace(kind, name string) bool {
-	return s.objectsWithoutNamespace[kind+"/"+name]
+func (s *Set) HasUnnamespaced(kind, name string) bool {
+	return s.unnamespaced[kind+"/"+name]
 }
 
 // HasAuthentication reports whether any RequestAuthentication applies to t.

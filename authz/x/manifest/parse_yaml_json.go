@@ -23,10 +23,10 @@ const maxAliasExpansions = 100_000
 // A documentParser converts YAML or JSON text to nodes and reports errors to a
 // callback.
 type documentParser struct {
-	lineOffset           int // lines in the file before the document
-	anchorsBeingExpanded []*yaml.Node
-	aliasExpansionCount  int
-	onError              func(line int, problem string)
+	lineOffset          int // lines in the file before the document
+	expanding           []*yaml.Node
+	aliasExpansionCount int
+	onError             func(line int, problem string)
 }
 
 func (p *documentParser) reportError(line int, format string, args ...any) {
@@ -94,7 +94,7 @@ func (p *documentParser) parseYAML(text []byte) *documentNode {
 	}
 	if err != nil {
 		line, problem := splitYAMLError(err)
-		if at, cause := FindCharacterThatBreaksYAML(text); at > 0 {
+		if at, cause := FindInvalidChar(text); at > 0 {
 			line, problem = at, "invalid YAML: "+cause
 		}
 		p.reportError(p.lineOffset+line, "%s", problem)
@@ -106,11 +106,11 @@ func (p *documentParser) parseYAML(text []byte) *documentNode {
 	return p.convertYAMLNode(doc.Content[0])
 }
 
-// FindCharacterThatBreaksYAML looks for characters that editors or web pages
-// introduce into YAML and that parser errors do not identify, such as tabs and
-// no-break spaces. It returns the 1-based line number and a description, or 0
-// if there is no such character. Call it only for text that failed to parse.
-func FindCharacterThatBreaksYAML(text []byte) (line int, cause string) {
+// FindInvalidChar looks for characters that editors or web pages introduce into
+// YAML and that parser errors do not identify, such as tabs and no-break
+// spaces. It returns the 1-based line number and a description, or 0 if there
+// is no such character. Call it only for text that failed to parse.
+func FindInvalidChar(text []byte) (line int, cause string) {
 	for l := range bytes.Lines(text) {
 		line++
 		if bytes.HasPrefix(bytes.TrimLeft(l, " "), []byte("\t")) {
@@ -151,7 +151,7 @@ func splitYAMLError(err error) (line int, problem string) {
 // convertYAMLNode converts y to a node, resolving aliases, merge keys and
 // scalar types.
 func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
-	if len(p.anchorsBeingExpanded) > 0 {
+	if len(p.expanding) > 0 {
 		if p.aliasExpansionCount++; p.aliasExpansionCount == maxAliasExpansions {
 			p.reportError(p.lineOffset+y.Line, "YAML aliases expand to more than %d values", maxAliasExpansions)
 		}
@@ -162,12 +162,12 @@ func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
 	n := &documentNode{line: p.lineOffset + y.Line}
 	switch y.Kind {
 	case yaml.AliasNode:
-		if slices.Contains(p.anchorsBeingExpanded, y.Alias) {
+		if slices.Contains(p.expanding, y.Alias) {
 			p.reportError(n.line, "alias *%s refers to itself", y.Value)
 			return n
 		}
-		p.anchorsBeingExpanded = append(p.anchorsBeingExpanded, y.Alias)
-		defer func() { p.anchorsBeingExpanded = p.anchorsBeingExpanded[:len(p.anchorsBeingExpanded)-1] }()
+		p.expanding = append(p.expanding, y.Alias)
+		defer func() { p.expanding = p.expanding[:len(p.expanding)-1] }()
 		return p.convertYAMLNode(y.Alias)
 	case yaml.MappingNode:
 		n.kind = kindObject

@@ -5,10 +5,10 @@ import "sync"
 // A sourceSpan identifies the source text of an object, so that the object can
 // be parsed again.
 type sourceSpan struct {
-	data                      []byte
-	lineOffset                int  // lines in the file before data
-	isJSON                    bool // data is a JSON stream, not YAML
-	documentIndexInJSONStream int
+	data       []byte
+	lineOffset int  // lines in the file before data
+	isJSON     bool // data is a JSON stream, not YAML
+	jsonIndex  int
 	// positionInKubeList is the object's 1-based position in a List, or 0 if
 	// the object is the document itself.
 	positionInKubeList int
@@ -29,14 +29,14 @@ func (a *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.lastParsedDocument == nil || &a.cachedSpan.data[0] != &p.data[0] ||
-		a.cachedSpan.documentIndexInJSONStream != p.documentIndexInJSONStream {
+		a.cachedSpan.jsonIndex != p.jsonIndex {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
 		a.cachedSpan, a.lastParsedDocument = *p, &documentNode{}
 		if !p.isJSON {
 			a.lastParsedDocument = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {
-			a.lastParsedDocument = values[p.documentIndexInJSONStream]
+			a.lastParsedDocument = values[p.jsonIndex]
 		}
 	}
 	if p.positionInKubeList > 0 {

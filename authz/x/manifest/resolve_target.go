@@ -91,7 +91,7 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 		if err != nil {
 			return o, err
 		}
-		if wrong := s.parsedMeshResources.errorsOfInvalidObjects[o]; wrong != nil && s.findService(o) == nil {
+		if wrong := s.resources.objectErrors[o]; wrong != nil && s.findService(o) == nil {
 			return o, wrong
 		}
 		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
@@ -128,7 +128,7 @@ func AmbiguousTargetError(all []istio.Object) error {
 //   - No policy refers to it.
 //   - The manifests define other Services in its namespace.
 func (s *Set) checkServiceExists(o istio.Object) error {
-	if o.Kind != "Service" || s.findService(o) != nil || s.HasPolicyTargetingObject(o) {
+	if o.Kind != "Service" || s.findService(o) != nil || s.IsTargeted(o) {
 		return nil
 	}
 	nearest, least := istio.Object{}, 0
@@ -147,7 +147,7 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
 			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
 	}
-	if s.HasObjectWithoutNamespace(o.Kind, o.Name) {
+	if s.HasUnnamespaced(o.Kind, o.Name) {
 		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
 			"set the default namespace", ObjectName(o), o.Namespace)
 	}
@@ -279,7 +279,7 @@ func (s *Set) CandidateTargets() []istio.Object {
 			served[*svc.Waypoint] = true
 		}
 	}
-	named := s.objectsInPolicyTargetRefs()
+	named := s.targetedObjects()
 	for _, o := range named {
 		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
 			add(o)
@@ -296,21 +296,19 @@ func (s *Set) CandidateTargets() []istio.Object {
 	return out
 }
 
-// objectsInPolicyTargetRefs returns the objects that policies list in
-// targetRefs.
-func (s *Set) objectsInPolicyTargetRefs() []istio.Object {
-	return s.lazyLookupTables().objectsTargetedByPolicies
+// targetedObjects returns the objects that policies list in targetRefs.
+func (s *Set) targetedObjects() []istio.Object {
+	return s.lazyLookupTables().targeted
 }
 
-// HasPolicyTargetingObject reports whether any policy lists o in its
-// targetRefs.
-func (s *Set) HasPolicyTargetingObject(o istio.Object) bool {
-	return s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}] != nil
+// IsTargeted reports whether any policy lists o in its targetRefs.
+func (s *Set) IsTargeted(o istio.Object) bool {
+	return s.lazyLookupTables().policiesByScope[AttachmentScope{Object: o}] != nil
 }
 
-// A PolicyAttachmentSpec is the spec of an AuthorizationPolicy or
+// A AttachmentSpec is the spec of an AuthorizationPolicy or
 // RequestAuthentication, reduced to the fields that select its targets.
-type PolicyAttachmentSpec interface {
+type AttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
@@ -318,7 +316,7 @@ type PolicyAttachmentSpec interface {
 
 // IsTargetedBy reports whether a policy, RequestAuthentication or plugin with
 // the given namespace and spec attaches to t.
-func (t *Target) IsTargetedBy(namespace string, spec PolicyAttachmentSpec) bool {
+func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
 	return t.IsSelectedBy(namespace, spec)
 }
 
@@ -328,7 +326,7 @@ func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsInNamespace(p
 // TargetRefsInNamespace returns the objects that the targetRefs of spec refer
 // to in namespace. The older targetRef field is used only if targetRefs is
 // empty.
-func TargetRefsInNamespace(namespace string, spec PolicyAttachmentSpec) []istio.Object {
+func TargetRefsInNamespace(namespace string, spec AttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
 		all = []*typev1beta1.PolicyTargetReference{ref}
@@ -356,12 +354,12 @@ func (s *Set) haveSamePolicies(all []istio.Object) bool {
 // applicablePolicyIndexes returns the indexes of the policies that target o or
 // its waypoint.
 func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
-	indexes := s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: o}]
+	indexes := s.lazyLookupTables().policiesByScope[AttachmentScope{Object: o}]
 	waypoint := s.waypointConfiguredForService(o)
 	if waypoint == nil {
 		return indexes
 	}
-	indexes = slices.Concat(indexes, s.lazyLookupTables().policiesByScope[PolicyAttachmentScope{Object: *waypoint}])
+	indexes = slices.Concat(indexes, s.lazyLookupTables().policiesByScope[AttachmentScope{Object: *waypoint}])
 	slices.Sort(indexes)
 	return slices.Compact(indexes)
 }
@@ -391,7 +389,7 @@ func (s *Set) Ports(o istio.Object) []istio.Port {
 // Service or the first address of a ServiceEntry. The result is invalid if the
 // input has no address.
 func (s *Set) ServiceAddress(o istio.Object) netip.Addr {
-	return s.parsedMeshResources.serviceAddresses[o]
+	return s.resources.serviceAddresses[o]
 }
 
 // SingleServicePort returns the port number of the Service o if it has exactly
@@ -478,7 +476,7 @@ func (s *Set) findWaypoints() []istio.Object {
 			all = append(all, istio.Object{Namespace: w.Namespace, Name: w.Name})
 		}
 	}
-	named := slices.Clone(s.objectsInPolicyTargetRefs())
+	named := slices.Clone(s.targetedObjects())
 	for i := range s.Authentications {
 		named = append(named, TargetRefsInNamespace(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
 	}

@@ -53,7 +53,7 @@ func (r *manifestReader) readRoute(o *meshObject) {
 	if err := route.ParseSpec(o.text); err != nil {
 		o.Reason = cmp.Or(o.Reason, err.Error())
 	}
-	t := &r.loadedManifests.routing
+	t := &r.set.routing
 	t.all = append(t.all, route)
 	for _, p := range route.Parents {
 		host := mesh.ServiceHost(p.Namespace, p.Name)
@@ -104,7 +104,7 @@ func (r *manifestReader) readDestinationRule(o *meshObject) {
 	_, of, isService := mesh.SplitServiceHost(host)
 	public := (!isService || of == o.Namespace) && o.spec.memberValue("workloadSelector") == nil &&
 		(o.spec.memberValue("exportTo") == nil || slices.Contains(stringList(o.spec.memberValue("exportTo")), "*"))
-	t := &r.loadedManifests.routing
+	t := &r.set.routing
 	for _, subset := range o.spec.memberValue("subsets").elements() {
 		var selector labels
 		if public {
@@ -131,7 +131,7 @@ func (s *Set) Subset(host, name string) map[string]string {
 
 // ServiceEntryHosts returns the hosts of a ServiceEntry.
 func (s *Set) ServiceEntryHosts(o istio.Object) []string {
-	return s.parsedMeshResources.serviceEntryHosts[o]
+	return s.resources.serviceEntryHosts[o]
 }
 
 // hostsOf returns the names under which other objects refer to a Service or
@@ -140,7 +140,7 @@ func (s *Set) hostsOf(service istio.Object) []string {
 	if service.Kind == "Service" {
 		return []string{mesh.ServiceHost(service.Namespace, service.Name)}
 	}
-	return append([]string{ObjectName(service)}, s.parsedMeshResources.serviceEntryHosts[service]...)
+	return append([]string{ObjectName(service)}, s.resources.serviceEntryHosts[service]...)
 }
 
 // ServiceForHost returns the Service or ServiceEntry behind the backend of a

@@ -12,20 +12,20 @@ import (
 // A manifestLookupTables holds lookup tables for a Set, so that the cost of a
 // lookup does not grow with the size of the input. It is built on first use.
 type manifestLookupTables struct {
-	once                             sync.Once
-	serviceIndexByObject             map[istio.Object]int
-	policyIndexByName                map[string]int
-	policiesByScope                  map[PolicyAttachmentScope][]int
-	selectorPoliciesByNamespace      map[string][]int // those without targetRefs, by namespace
-	workloadsByNamespace             map[string][]int
-	workloadsByLabel                 map[labelKey][]int
-	servicesBySelector               map[labelKey][]int
-	gatewayIndexByName               map[string]int
-	authenticationIndexesByNamespace map[string][]int // by namespace
-	// hasGatewayTargetRefs is true if any policy targets a Gateway.
-	hasGatewayTargetRefs      bool
-	objectsTargetedByPolicies []istio.Object        // from targetRefs, in policy order
-	getCachedWaypoints        func() []istio.Object // memoizes Set.findWaypoints
+	once               sync.Once
+	serviceIndex       map[istio.Object]int
+	policyIndexByName  map[string]int
+	policiesByScope    map[AttachmentScope][]int
+	selectorPolicies   map[string][]int // those without targetRefs, by namespace
+	workloads          map[string][]int
+	workloadsByLabel   map[labelKey][]int
+	servicesBySelector map[labelKey][]int
+	gatewayIndexByName map[string]int
+	authentications    map[string][]int // by namespace
+	// targetsGateways is true if any policy targets a Gateway.
+	targetsGateways    bool
+	targeted           []istio.Object        // from targetRefs, in policy order
+	getCachedWaypoints func() []istio.Object // memoizes Set.findWaypoints
 }
 
 // A labelKey identifies a label name and value within a namespace.
@@ -52,12 +52,12 @@ func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace stri
 func (s *Set) lazyLookupTables() *manifestLookupTables {
 	x := &s.lookupIndex
 	x.once.Do(func() {
-		x.serviceIndexByObject, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.selectorPoliciesByNamespace, x.workloadsByNamespace = map[PolicyAttachmentScope][]int{},
+		x.serviceIndex, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
+		x.policiesByScope, x.selectorPolicies, x.workloads = map[AttachmentScope][]int{},
 			map[string][]int{},
 			map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
-			x.serviceIndexByObject[s.Mesh.Services[i].Object] = i
+			x.serviceIndex[s.Mesh.Services[i].Object] = i
 		}
 		for i := len(s.Policies) - 1; i >= 0; i-- {
 			x.policyIndexByName[s.Policies[i].Namespace+"/"+s.Policies[i].Name] = i
@@ -67,28 +67,28 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 			refs := TargetRefs(p)
 			for j, o := range refs {
 				if !slices.Contains(refs[:j], o) {
-					indexesByLabel := PolicyAttachmentScope{Object: o}
+					indexesByLabel := AttachmentScope{Object: o}
 					if x.policiesByScope[indexesByLabel] == nil {
-						x.objectsTargetedByPolicies = append(x.objectsTargetedByPolicies, o)
+						x.targeted = append(x.targeted, o)
 					}
 					x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
-					x.hasGatewayTargetRefs = x.hasGatewayTargetRefs || o.Kind == "Gateway"
+					x.targetsGateways = x.targetsGateways || o.Kind == "Gateway"
 				}
 			}
 			if len(refs) == 0 {
-				x.selectorPoliciesByNamespace[p.Namespace] = append(
-					x.selectorPoliciesByNamespace[p.Namespace], i)
-				indexesByLabel := PolicyAttachmentScope{Object: workloadObject(p.Namespace, "")}
+				x.selectorPolicies[p.Namespace] = append(
+					x.selectorPolicies[p.Namespace], i)
+				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
 					indexesByLabel.RequiredPodLabel = max(indexesByLabel.RequiredPodLabel, k+"="+v)
 				}
 				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
 		}
-		x.authenticationIndexesByNamespace = map[string][]int{}
+		x.authentications = map[string][]int{}
 		for i := range s.Authentications {
-			x.authenticationIndexesByNamespace[s.Authentications[i].Namespace] = append(
-				x.authenticationIndexesByNamespace[s.Authentications[i].Namespace], i)
+			x.authentications[s.Authentications[i].Namespace] = append(
+				x.authentications[s.Authentications[i].Namespace], i)
 		}
 		x.gatewayIndexByName = map[string]int{}
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
@@ -104,7 +104,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		}
 		for i := range s.Mesh.Workloads {
 			w := &s.Mesh.Workloads[i]
-			x.workloadsByNamespace[w.Namespace] = append(x.workloadsByNamespace[w.Namespace], i)
+			x.workloads[w.Namespace] = append(x.workloads[w.Namespace], i)
 			enter(x.workloadsByLabel, w.Namespace, w.Labels, i)
 		}
 		for i := range s.Mesh.Services {
@@ -117,7 +117,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 // findService returns the Service or ServiceEntry o, or nil if it is not in the
 // input.
 func (s *Set) findService(o istio.Object) *istio.Service {
-	if i, ok := s.lazyLookupTables().serviceIndexByObject[o]; ok {
+	if i, ok := s.lazyLookupTables().serviceIndex[o]; ok {
 		return &s.Mesh.Services[i]
 	}
 	return nil
@@ -146,14 +146,14 @@ func (s *Set) GatewayByName(namespace, name string) *istio.Gateway {
 
 // AnyPolicyTargetsGateway reports whether any policy has a Gateway in its
 // targetRefs.
-func (s *Set) AnyPolicyTargetsGateway() bool { return s.lazyLookupTables().hasGatewayTargetRefs }
+func (s *Set) AnyPolicyTargetsGateway() bool { return s.lazyLookupTables().targetsGateways }
 
 // PoliciesWithWorkloadSelector returns the policies with a non-empty selector
 // that can apply to pods in namespace, including those in the root namespace.
 func (s *Set) PoliciesWithWorkloadSelector(namespace string) []*Policy {
-	indexes := s.lazyLookupTables().selectorPoliciesByNamespace[namespace]
+	indexes := s.lazyLookupTables().selectorPolicies[namespace]
 	if root := s.RootNamespace(); root != namespace {
-		indexes = slices.Concat(indexes, s.lazyLookupTables().selectorPoliciesByNamespace[root])
+		indexes = slices.Concat(indexes, s.lazyLookupTables().selectorPolicies[root])
 	}
 	var out []*Policy
 	for _, i := range indexes {
@@ -167,7 +167,7 @@ func (s *Set) PoliciesWithWorkloadSelector(namespace string) []*Policy {
 // Workloads returns the workloads in namespace.
 func (s *Set) Workloads(namespace string) []*istio.Workload {
 	var out []*istio.Workload
-	for _, i := range s.lazyLookupTables().workloadsByNamespace[namespace] {
+	for _, i := range s.lazyLookupTables().workloads[namespace] {
 		out = append(out, &s.Mesh.Workloads[i])
 	}
 	return out
@@ -219,10 +219,10 @@ func (s *Set) HasServiceForPodLabels(namespace string, labels map[string]string)
 		})
 }
 
-// gatewayNamespaceCheckMinVersion is Istio 1.25, the first release in which a
-// policy that targets a Gateway must be in the Gateway's namespace. Older
-// releases match the Gateway by name only.
-const gatewayNamespaceCheckMinVersion istio.Version = 25 << 8
+// gatewayNamespaceSince is Istio 1.25, the first release in which a policy that
+// targets a Gateway must be in the Gateway's namespace. Older releases match
+// the Gateway by name only.
+const gatewayNamespaceSince istio.Version = 25 << 8
 
 // PoliciesFor returns the policies that may apply to the proxy t, in input
 // order. It is a prefilter: compiling only these policies gives the same result
@@ -243,27 +243,27 @@ func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 // s.Policies.
 func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	var indexes []int
-	if t.Version != istio.Newest && t.Version < gatewayNamespaceCheckMinVersion {
+	if t.Version != istio.Newest && t.Version < gatewayNamespaceSince {
 		for i := range s.Policies {
 			indexes = append(indexes, i)
 		}
 		return indexes
 	}
-	for _, scope := range s.PolicyScopesThatApplyToProxy(t) {
+	for _, scope := range s.ProxyScopes(t) {
 		indexes = append(indexes, s.PolicyIndexesInScope(scope)...)
 	}
 	slices.Sort(indexes)
 	return slices.Compact(indexes)
 }
 
-// A PolicyAttachmentScope is a key for looking up policies by the resource or
-// pods that they apply to. It has two forms:
+// A AttachmentScope is a key for looking up policies by the resource or pods
+// that they apply to. It has two forms:
 //   - For a policy with targetRefs, Object is the referenced resource, such as
 //     a Service.
 //   - For a policy without targetRefs, Object has the kind "Workload", a
 //     namespace and no name. It means all pods in that namespace, or only those
 //     with RequiredPodLabel if that is set.
-type PolicyAttachmentScope struct {
+type AttachmentScope struct {
 	istio.Object
 	// RequiredPodLabel is the selector's last label in sort order, such as
 	// app=cart.
@@ -272,28 +272,28 @@ type PolicyAttachmentScope struct {
 
 // PolicyIndexesInScope returns the indexes in s.Policies of the policies that
 // are attached to the given targetRef object or group of pods.
-func (s *Set) PolicyIndexesInScope(scope PolicyAttachmentScope) []int {
+func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
 	return s.lazyLookupTables().policiesByScope[scope]
 }
 
-// PolicyScopesThatApplyToProxy returns the keys for looking up the policies
-// that may apply to the proxy t. Each key is a possible policy target, such as
-// one of the proxy's Services, its Gateway, or the pods with one of its labels.
-// Pass each key to [Set.PolicyIndexesInScope] to get the policies.
-func (s *Set) PolicyScopesThatApplyToProxy(t *istio.Target) []PolicyAttachmentScope {
-	out := make([]PolicyAttachmentScope, 0, 8) // enough for a pod with three labels
+// ProxyScopes returns the keys for looking up the policies that may apply to
+// the proxy t. Each key is a possible policy target, such as one of the proxy's
+// Services, its Gateway, or the pods with one of its labels. Pass each key to
+// [Set.PolicyIndexesInScope] to get the policies.
+func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope {
+	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {
-		out = append(out, PolicyAttachmentScope{Object: o})
+		out = append(out, AttachmentScope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, PolicyAttachmentScope{
+		out = append(out, AttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name,
 			},
 		})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
-		out = append(out, PolicyAttachmentScope{
+		out = append(out, AttachmentScope{
 			Object: istio.Object{
 				Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass,
 			},
@@ -306,7 +306,7 @@ func (s *Set) PolicyScopesThatApplyToProxy(t *istio.Target) []PolicyAttachmentSc
 		}
 		for _, namespace := range slices.Compact([]string{w.Namespace, t.RootNamespace}) {
 			for _, label := range labels {
-				out = append(out, PolicyAttachmentScope{workloadObject(namespace, ""), label})
+				out = append(out, AttachmentScope{workloadObject(namespace, ""), label})
 			}
 		}
 	}
@@ -323,7 +323,7 @@ func (s *Set) AuthenticationsFor(t *Target) []*RequestAuthentication {
 	slices.Sort(namespaces)
 	var indexes []int
 	for _, namespace := range slices.Compact(namespaces) {
-		indexes = append(indexes, s.lazyLookupTables().authenticationIndexesByNamespace[namespace]...)
+		indexes = append(indexes, s.lazyLookupTables().authentications[namespace]...)
 	}
 	slices.Sort(indexes)
 	var out []*RequestAuthentication

@@ -12,14 +12,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// An ImpactOfSkippedManifest classifies a manifest that could not be evaluated,
-// such as a Helm template, by how it could change authorization decisions.
-type ImpactOfSkippedManifest uint8
+// An Impact classifies a manifest that could not be evaluated, such as a Helm
+// template, by how it could change authorization decisions.
+type Impact uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
 	// ImpactNone means that the input shows no sign of affecting a decision.
-	ImpactNone ImpactOfSkippedManifest = iota
+	ImpactNone Impact = iota
 	// ImpactEnforcingProxies means that the input can change which proxies
 	// enforce which policies.
 	ImpactEnforcingProxies
@@ -30,16 +30,16 @@ const (
 	ImpactPolicy
 )
 
-// A SkippedManifest describes relevant input that could not be evaluated, such
-// as a policy in a Helm template. A caller that sets
-// [Options.SkipUnreadableInput] must report it.
-type SkippedManifest struct {
+// A Skipped describes relevant input that could not be evaluated, such as a
+// policy in a Helm template. A caller that sets [Options.SkipUnreadable] must
+// report it.
+type Skipped struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
 	Line int `json:"line,omitempty"`
 	// Reason completes a sentence whose subject is the file.
-	Reason                string                  `json:"reason"`
-	ImpactOnAuthorization ImpactOfSkippedManifest `json:"-"`
+	Reason string `json:"reason"`
+	Impact Impact `json:"-"`
 	// NotDeployed is true for a file that no kustomization includes.
 	NotDeployed bool `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
@@ -49,12 +49,12 @@ type SkippedManifest struct {
 	// skippedPolicies has one entry per skipped policy. If it is empty, the
 	// policies can apply to any target.
 	skippedPolicies []templatedPolicySummary
-	// possiblyDefinedObjects lists the Services, Gateways and Namespaces that
-	// the skipped input may define.
-	possiblyDefinedObjects []istio.Object
-	// unresolvedVariableNames lists the names of the ${...} placeholders in the
-	// skipped input.
-	unresolvedVariableNames []string
+	// mayDefine lists the Services, Gateways and Namespaces that the skipped
+	// input may define.
+	mayDefine []istio.Object
+	// unresolved lists the names of the ${...} placeholders in the skipped
+	// input.
+	unresolved []string
 }
 
 // A templatedPolicySummary holds the namespace, action and target Services of a
@@ -66,15 +66,14 @@ type templatedPolicySummary struct {
 }
 
 // Location returns the location of the skipped input.
-func (k *SkippedManifest) Location() SourceLocation {
+func (k *Skipped) Location() SourceLocation {
 	return SourceLocation{File: k.File, Line: k.Line}
 }
 
-// HasOnlyDenyOrCustomPolicies reports whether k, a manifest that could not be
-// loaded, is known to contain only DENY and CUSTOM policies. Such a manifest
-// could cause more requests to be denied, but could not cause any to be
-// allowed.
-func (k *SkippedManifest) HasOnlyDenyOrCustomPolicies() bool {
+// OnlyRestricts reports whether k, a manifest that could not be loaded, is
+// known to contain only DENY and CUSTOM policies. Such a manifest could cause
+// more requests to be denied, but could not cause any to be allowed.
+func (k *Skipped) OnlyRestricts() bool {
 	return len(k.skippedPolicies) > 0 && !slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
@@ -83,20 +82,20 @@ func (k *SkippedManifest) HasOnlyDenyOrCustomPolicies() bool {
 // CannotPatchLoadedPolicies reports whether k, a manifest that could not be
 // loaded, is known to contain only complete policies. It returns false if k may
 // contain patches, which could change the policies that were loaded.
-func (k *SkippedManifest) CannotPatchLoadedPolicies() bool {
+func (k *Skipped) CannotPatchLoadedPolicies() bool {
 	return len(k.skippedPolicies) > 0 &&
 		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
 
-// SkippedManifestMayAffectTarget reports whether k, a manifest that could not
-// be evaluated, could change an authorization decision for the given target. If
-// given, waypoint names a waypoint to consider in addition to the one that the
+// MayAffectTarget reports whether k, a manifest that could not be evaluated,
+// could change an authorization decision for the given target. If given,
+// waypoint names a waypoint to consider in addition to the one that the
 // target's labels select.
-func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Object, waypoint ...istio.Object) bool {
-	if k.ImpactOnAuthorization < ImpactUnknown {
-		return slices.ContainsFunc(k.possiblyDefinedObjects, func(o istio.Object) bool {
+func (s *Set) MayAffectTarget(k *Skipped, target istio.Object, waypoint ...istio.Object) bool {
+	if k.Impact < ImpactUnknown {
+		return slices.ContainsFunc(k.mayDefine, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
-				return o.Name == target.Namespace && !s.parsedMeshResources.hasNamespace(o.Name)
+				return o.Name == target.Namespace && !s.resources.hasNamespace(o.Name)
 			}
 			return o.Kind == target.Kind && o.Name == target.Name &&
 				s.findService(target) == nil && s.GatewayByName(target.Namespace, target.Name) == nil
@@ -119,17 +118,17 @@ func (s *Set) SkippedManifestMayAffectTarget(k *SkippedManifest, target istio.Ob
 		})
 }
 
-// SkippedManifestMayAffectNamespace reports whether k could change a decision
-// for any destination in namespace.
-func (s *Set) SkippedManifestMayAffectNamespace(k *SkippedManifest, namespace string) bool {
-	if k.ImpactOnAuthorization >= ImpactUnknown {
+// MayAffectNamespace reports whether k could change a decision for any
+// destination in namespace.
+func (s *Set) MayAffectNamespace(k *Skipped, namespace string) bool {
+	if k.Impact >= ImpactUnknown {
 		return len(k.skippedPolicies) == 0 ||
 			slices.ContainsFunc(k.skippedPolicies, func(p templatedPolicySummary) bool {
 				return slices.Contains([]string{"", namespace, s.RootNamespace()}, p.namespace)
 			})
 	}
 	return slices.ContainsFunc(append(s.Targets(), istio.Object{Namespace: namespace}), func(o istio.Object) bool {
-		return o.Namespace == namespace && s.SkippedManifestMayAffectTarget(k, o)
+		return o.Namespace == namespace && s.MayAffectTarget(k, o)
 	})
 }
 
@@ -137,7 +136,7 @@ func (s *Set) SkippedManifestMayAffectNamespace(k *SkippedManifest, namespace st
 // is in namespace, or nil if there is none.
 func (s *Set) InvalidObjectIn(namespace string) error {
 	for _, e := range s.InvalidObjects {
-		for o, own := range s.parsedMeshResources.errorsOfInvalidObjects {
+		for o, own := range s.resources.objectErrors {
 			if own == e && (o.Namespace == namespace || o.Kind == "Namespace" && o.Name == namespace) {
 				return e
 			}
@@ -146,9 +145,9 @@ func (s *Set) InvalidObjectIn(namespace string) error {
 	return nil
 }
 
-// emptyIfHasTemplateVariable returns text, or "" if text contains an unexpanded
-// template variable such as ${NAMESPACE} or {{ .Values.namespace }}.
-func emptyIfHasTemplateVariable(text string) string {
+// untemplated returns text, or "" if text contains an unexpanded template
+// variable such as ${NAMESPACE} or {{ .Values.namespace }}.
+func untemplated(text string) string {
 	if placeholderPattern().MatchString(text) {
 		return ""
 	}
@@ -161,10 +160,10 @@ func emptyIfHasTemplateVariable(text string) string {
 // as far as they are written without variables.
 func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 	scope := templatedPolicySummary{
-		namespace: emptyIfHasTemplateVariable(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
+		namespace: untemplated(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
 	}
 	spec := n.memberValue("spec")
-	if action := emptyIfHasTemplateVariable(spec.stringField("action")); action != "" {
+	if action := untemplated(spec.stringField("action")); action != "" {
 		scope.action = action
 	}
 	// It can remove the identity that a DENY matches.
@@ -176,7 +175,7 @@ func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 		refs = []*documentNode{ref}
 	}
 	for _, ref := range refs {
-		name, kind := emptyIfHasTemplateVariable(ref.stringField("name")), ref.stringField("kind")
+		name, kind := untemplated(ref.stringField("name")), ref.stringField("kind")
 		if name == "" || kind != "Service" && kind != "ServiceEntry" {
 			scope.targetServiceNames = nil
 			break
@@ -207,46 +206,45 @@ func textDefinesIstioPolicies(text []byte) bool {
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// recordSkippedManifest adds k, a manifest that could not be evaluated, to
+// addSkipped adds k, a manifest that could not be evaluated, to
 // Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
-func (r *manifestReader) recordSkippedManifest(k SkippedManifest, text []byte) {
+func (r *manifestReader) addSkipped(k Skipped, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
 	for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
-		k.unresolvedVariableNames = append(k.unresolvedVariableNames, string(m[1]))
+		k.unresolved = append(k.unresolved, string(m[1]))
 	}
-	r.loadedManifests.SkippedInputs = append(r.loadedManifests.SkippedInputs, k)
+	r.set.SkippedInputs = append(r.set.SkippedInputs, k)
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
 // if it looks relevant.
 func (r *manifestReader) skipFile(file string, text []byte, reason string) {
-	r.recordNonManifestInput(SourceLocation{File: file}, "file", reason)
-	k := SkippedManifest{File: file, Reason: reason}
+	r.addNonManifest(SourceLocation{File: file}, "file", reason)
+	k := Skipped{File: file, Reason: reason}
 	switch {
 	case textDefinesIstioPolicies(text):
-		k.ImpactOnAuthorization, k.skippedPolicies = ImpactPolicy, r.summarizePoliciesInHelmTemplate(text)
+		k.Impact, k.skippedPolicies = ImpactPolicy, r.summarizeTemplate(text)
 		if k.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
 			k.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
 	case enforcingProxySettingsPattern().Match(text):
-		k.ImpactOnAuthorization, k.possiblyDefinedObjects = ImpactEnforcingProxies, guessKubeObjectsInRawText(text)
+		k.Impact, k.mayDefine = ImpactEnforcingProxies, guessObjects(text)
 	case reason == skipReasonInvalidYAML:
-		if k.possiblyDefinedObjects = guessKubeObjectsInRawText(text); k.possiblyDefinedObjects == nil {
+		if k.mayDefine = guessObjects(text); k.mayDefine == nil {
 			return
 		}
 	default:
 		return
 	}
-	r.recordSkippedManifest(k, append(readHelmTemplateDependencies(file, text), text...))
+	r.addSkipped(k, append(readHelmTemplateDependencies(file, text), text...))
 }
 
-// guessKubeObjectsInRawText returns the kinds and names of the Services,
-// ServiceEntries, Gateways and Namespaces in a manifest that could not be
-// parsed. It searches the raw text with regular expressions, so the result is
-// only an estimate.
-func guessKubeObjectsInRawText(text []byte) []istio.Object {
+// guessObjects returns the kinds and names of the Services, ServiceEntries,
+// Gateways and Namespaces in a manifest that could not be parsed. It searches
+// the raw text with regular expressions, so the result is only an estimate.
+func guessObjects(text []byte) []istio.Object {
 	var objects []istio.Object
 	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
@@ -264,10 +262,10 @@ func guessKubeObjectsInRawText(text []byte) []istio.Object {
 // skipTemplatedPolicy adds the policy o to Set.SkippedInputs instead of
 // evaluating it, because it contains an unresolved template placeholder.
 func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
-	r.recordNonManifestInput(o.location, o.String(), problem)
+	r.addNonManifest(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
-	r.recordSkippedManifest(SkippedManifest{
-		File: at.File, Line: at.Line, ImpactOnAuthorization: ImpactPolicy,
+	r.addSkipped(Skipped{
+		File: at.File, Line: at.Line, Impact: ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
 		Reason:          fmt.Sprintf("has %s, in which %s", o, problem),
 	}, o.rootNode.toJSON())
@@ -277,25 +275,25 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 // placeholders.
 func (r *manifestReader) rememberFluxVariableValues(values *documentNode) {
 	for name, value := range stringMap(values) {
-		r.valuesByTemplateVariable[name] = append(r.valuesByTemplateVariable[name], value)
+		r.variables[name] = append(r.variables[name], value)
 	}
 }
 
-// finalizeListOfSkippedManifests post-processes Set.SkippedInputs, the list of
-// manifests that could not be loaded. It sorts the list by possible impact on
-// authorization decisions, highest first.
+// finishSkipped post-processes Set.SkippedInputs, the list of manifests that
+// could not be loaded. It sorts the list by possible impact on authorization
+// decisions, highest first.
 //
 // It also mixes the values of each manifest's ${...} variables into the
 // manifest's Digest, a hash that is used to detect changes. Changing a variable
 // then counts as changing the manifest.
-func (r *manifestReader) finalizeListOfSkippedManifests() {
-	slices.SortStableFunc(r.loadedManifests.SkippedInputs, func(a, b SkippedManifest) int {
-		return cmp.Compare(b.ImpactOnAuthorization, a.ImpactOnAuthorization)
+func (r *manifestReader) finishSkipped() {
+	slices.SortStableFunc(r.set.SkippedInputs, func(a, b Skipped) int {
+		return cmp.Compare(b.Impact, a.Impact)
 	})
-	for i := range r.loadedManifests.SkippedInputs {
-		k := &r.loadedManifests.SkippedInputs[i]
-		for _, name := range k.unresolvedVariableNames {
-			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.valuesByTemplateVariable[name], "\x00")...))
+	for i := range r.set.SkippedInputs {
+		k := &r.set.SkippedInputs[i]
+		for _, name := range k.unresolved {
+			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.variables[name], "\x00")...))
 		}
 	}
 }

@@ -109,7 +109,7 @@ func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m yamlMappingEntry) bool {
 			return slices.Contains(extra, m.name)
 		})
-		var h kubeObjectWithUndecodedSpec
+		var h rawObject
 		p.decode("", &rest, &h)
 		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
 			p.addErrorAt("metadata", "name is missing")

@@ -24,11 +24,11 @@ type Unknown struct {
 	Reason string
 	Scope  Scope
 
-	text       []byte               // the spec, to detect changes
-	attachment PolicyAttachmentSpec // for the scopes at a proxy
-	hosts      []string             // for the scopes at a Service
-	selected   labels               // for a WorkloadEntry, the labels that Services select
-	enforcers  []istio.Enforcer     // nil for every Envoy
+	text       []byte           // the spec, to detect changes
+	attachment AttachmentSpec   // for the scopes at a proxy
+	hosts      []string         // for the scopes at a Service
+	selected   labels           // for a WorkloadEntry, the labels that Services select
+	enforcers  []istio.Enforcer // nil for every Envoy
 }
 
 // String returns the object's name and location, such as "EnvoyFilter
@@ -117,7 +117,7 @@ func (r *manifestReader) newMeshObject(at SourceLocation, n *documentNode, kind 
 		o.Reason = "its effect is not evaluated"
 	} else if fields := mesh.UnknownFields(kind, spec); fields != nil {
 		o.Reason = "spec." + strings.Join(fields, " and spec.") + " is not evaluated"
-	} else if placeholderPattern().Match(o.text) && r.options.SkipUnreadableInput && kind != "DestinationRule" {
+	} else if placeholderPattern().Match(o.text) && r.options.SkipUnreadable && kind != "DestinationRule" {
 		o.Reason = "it has unresolved placeholders"
 	}
 	selector := stringMap(o.spec.memberValue("workloadSelector").memberValue("labels"))
@@ -140,7 +140,7 @@ func (r *manifestReader) newMeshObject(at SourceLocation, n *documentNode, kind 
 func (r *manifestReader) addUnknown(o *meshObject, scope Scope, enforcers ...istio.Enforcer) {
 	u := o.Unknown
 	u.Scope, u.enforcers = scope, enforcers
-	r.loadedManifests.Unknowns = append(r.loadedManifests.Unknowns, &u)
+	r.set.Unknowns = append(r.set.Unknowns, &u)
 }
 
 // readMeshObject reads an object of Istio or the Gateway API that has no strict
@@ -154,8 +154,8 @@ func (r *manifestReader) readMeshObject(at SourceLocation, n *documentNode, kind
 		r.readDestinationRule(o)
 	case "Gateway":
 		if selector := stringMap(o.spec.memberValue("selector")); len(selector) > 0 {
-			m := &r.loadedManifests.parsedMeshResources
-			m.istioGatewaySelectors = append(m.istioGatewaySelectors, selector)
+			m := &r.set.resources
+			m.gatewaySelectors = append(m.gatewaySelectors, selector)
 		}
 		return false
 	case "GRPCRoute", "TCPRoute", "TLSRoute", "BackendTLSPolicy":
@@ -188,7 +188,7 @@ func (r *manifestReader) readServiceExtension(o *meshObject) {
 			Name: ref.stringField("name"),
 		}
 		if to.Kind == "Service" || to.Kind == "ServiceEntry" {
-			o.hosts = append(o.hosts, r.loadedManifests.hostsOf(to)[0])
+			o.hosts = append(o.hosts, r.set.hostsOf(to)[0])
 		}
 	}
 	if o.Kind == "BackendTLSPolicy" {
@@ -351,17 +351,17 @@ func (r *manifestReader) readUnknownSettings(o *kubeObject) {
 	default:
 		return
 	}
-	u.text, u.hosts = []byte(u.Reason), r.loadedManifests.hostsOf(u.Object)[:1]
+	u.text, u.hosts = []byte(u.Reason), r.set.hostsOf(u.Object)[:1]
 	if o.Kind == "Namespace" {
 		u.hosts = []string{mesh.ServiceHost(o.Metadata.Name, "*")}
 	}
-	r.loadedManifests.Unknowns = append(r.loadedManifests.Unknowns, u)
+	r.set.Unknowns = append(r.set.Unknowns, u)
 }
 
 // recordUnplacedPolicies records the policies without a namespace as unknown,
 // if the default namespace has nothing that they could be meant for.
 func (r *manifestReader) recordUnplacedPolicies() {
-	m := &r.loadedManifests.Mesh
+	m := &r.set.Mesh
 	if slices.ContainsFunc(m.Services, func(s istio.Service) bool { return s.Namespace == defaultNamespace }) ||
 		slices.ContainsFunc(m.Workloads, func(w istio.Workload) bool { return w.Namespace == defaultNamespace }) {
 		return
@@ -376,11 +376,11 @@ func (r *manifestReader) recordUnplacedPolicies() {
 // Crossplane Object or a ConfigMap, as skipped input.
 func (r *manifestReader) readWrapper(o *kubeObject) {
 	text := o.rootNode.toJSON()
-	if !r.options.SkipUnreadableInput || o.Kind == "CustomResourceDefinition" {
+	if !r.options.SkipUnreadable || o.Kind == "CustomResourceDefinition" {
 		return
 	}
-	k := SkippedManifest{
-		File: o.location.File, Line: o.location.Line, ImpactOnAuthorization: ImpactPolicy,
+	k := Skipped{
+		File: o.location.File, Line: o.location.Line, Impact: ImpactPolicy,
 		Reason: "has policies inside " + o.String() + "; pass the policies themselves instead",
 	}
 	var walk func(n *documentNode)
@@ -405,6 +405,6 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 		}
 	}
 	if walk(o.rootNode); k.skippedPolicies != nil {
-		r.recordSkippedManifest(k, text)
+		r.addSkipped(k, text)
 	}
 }

@@ -86,13 +86,12 @@ func (n *documentNode) stringField(name string) string {
 // A path has the form spec.rules[0].to or
 // metadata.labels[app.kubernetes.io/name].
 func (n *documentNode) lineOfPath(path string) int {
-	line, _ := n.findLineOfPath(path)
+	line, _ := n.findLine(path)
 	return line
 }
 
-// findLineOfPath is like lineOfPath but also reports whether the whole path
-// exists.
-func (n *documentNode) findLineOfPath(path string) (line int, exists bool) {
+// findLine is like lineOfPath but also reports whether the whole path exists.
+func (n *documentNode) findLine(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {
 		var step string
@@ -110,7 +109,7 @@ func (n *documentNode) findLineOfPath(path string) (line int, exists bool) {
 			step, path = path[:end], path[end:]
 		}
 		path = strings.TrimPrefix(path, ".")
-		next, at := n.childAndLineNumber(step)
+		next, at := n.childWithLine(step)
 		if next != nil {
 			line = at
 		}
@@ -124,13 +123,13 @@ func (n *documentNode) findLineOfPath(path string) (line int, exists bool) {
 func (n *documentNode) valueAtPath(path string) *documentNode {
 	for _, step := range strings.FieldsFunc(path, func(c rune) bool { return c == '.' || c == '[' || c == ']' }) {
 		if n != nil {
-			n, _ = n.childAndLineNumber(step)
+			n, _ = n.childWithLine(step)
 		}
 	}
 	return n
 }
 
-func (n *documentNode) childAndLineNumber(step string) (*documentNode, int) {
+func (n *documentNode) childWithLine(step string) (*documentNode, int) {
 	if n.kind == kindList {
 		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(n.listItems) {
 			return n.listItems[i], n.listItems[i].line

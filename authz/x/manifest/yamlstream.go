@@ -30,7 +30,7 @@ func parseEachDocument(name string, data []byte) (documents []parsedDocument, er
 // documents, which saves a third of the garbage and a seventh of the time. It
 // returns nil if the stream has an error or if the result might differ.
 func parseStreamFast(name string, data []byte) (documents []parsedDocument) {
-	if !hasOnlyPlainDocumentSeparators(data) {
+	if !hasPlainSeparators(data) {
 		return nil
 	}
 	texts, before := SplitDocuments(data)
@@ -75,9 +75,9 @@ func isEmptyDocument(text []byte) bool {
 	return true
 }
 
-// hasOnlyPlainDocumentSeparators reports whether documents in data are
-// separated only by a "---" line, and all lines end in a line feed.
-func hasOnlyPlainDocumentSeparators(data []byte) bool {
+// hasPlainSeparators reports whether documents in data are separated only by a
+// "---" line, and all lines end in a line feed.
+func hasPlainSeparators(data []byte) bool {
 	has := func(s string) bool { return bytes.Contains(data, []byte(s)) }
 	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) &&
 		!bytes.HasPrefix(data, []byte("%")) && !bytes.HasPrefix(data, []byte("...")) &&

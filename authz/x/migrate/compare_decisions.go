@@ -29,7 +29,7 @@ type DecisionDifference struct {
 
 // A comparison collects the differences of a migration.
 type comparison struct {
-	*SidecarToWaypointPlan
+	*Plan
 	before      *manifest.Set
 	differences []DecisionDifference
 	reported    map[string]bool
@@ -40,13 +40,13 @@ type comparison struct {
 // those of the mesh with sidecars: first at the end, and then after each step.
 // It omits one expected difference: the waypoint itself may connect to the pods.
 // It adds the objects that it could not compare to p.Limitations.
-func (p *SidecarToWaypointPlan) FindChangedAuthzDecisions() ([]DecisionDifference, error) {
+func (p *Plan) FindChangedAuthzDecisions() ([]DecisionDifference, error) {
 	before, err := p.meshAfter(0)
 	if err != nil {
 		return nil, err
 	}
 	c := &comparison{
-		SidecarToWaypointPlan: p, before: before, reported: map[string]bool{}, reports: map[string]*policydiff.Report{},
+		Plan: p, before: before, reported: map[string]bool{}, reports: map[string]*policydiff.Report{},
 	}
 	if err := c.compareAfter(len(p.Steps)); err != nil {
 		return nil, err
@@ -74,8 +74,8 @@ func (c *comparison) compareAfter(n int) error {
 		name := manifest.ObjectName(target)
 		for _, traffic := range policydiff.TrafficTo(target, c.before, after) {
 			traffic.Clients, traffic.SkipClient = clients, c.WaypointIdentity
-			options := proxypath.ClientAndDestinationOptions{
-				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: traffic.TCP}, SkipTargetNameCheck: true,
+			options := proxypath.Options{
+				TargetOptions: manifest.TargetOptions{TargetName: name, TCP: traffic.TCP}, SkipNameCheck: true,
 			}
 			was := policydiff.PolicyRevision{Manifests: c.before, PathOptions: paths, Options: options}
 			is := policydiff.PolicyRevision{Manifests: after, PathOptions: paths, Options: options}
@@ -132,7 +132,7 @@ func (c *comparison) compare(d *DecisionDifference, was, is policydiff.PolicyRev
 // namespace first. Other namespaces count because its pods are their clients.
 func (c *comparison) destinations() []istio.Object {
 	all := policydiff.Destinations(c.before)
-	for _, o := range proxypath.DestinationsAffectedByPolicies(c.before) {
+	for _, o := range proxypath.AffectedDestinations(c.before) {
 		g := c.before.GatewayByName(o.Namespace, o.Name)
 		if o.Namespace == c.Namespace && (o.Kind != "Gateway" || g != nil && !g.IsWaypoint()) {
 			all = append(all, o)

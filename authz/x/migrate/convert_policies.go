@@ -17,16 +17,16 @@ const maxTargetRefs = 16
 
 // convertResource adds to the migration plan the waypoint and ztunnel resources
 // that replace s, a policy that sidecars currently enforce.
-func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
-	var covered []*serviceWithWorkloads
+func (p *migrationPlanner) convertResource(s sidecarPolicy) {
+	var covered []*backedService
 	for _, svc := range p.services {
-		if svc.usesWaypoint && svc.computeSelectorCoverage(s.selector) == selectsAllPods {
+		if svc.usesWaypoint && svc.selectorCoverage(s.selector) == selectsAllPods {
 			covered = append(covered, svc)
 		}
 	}
 	// ztunnel enforces such a policy as it is, unless its selector is empty in a
 	// way that only sidecars accept.
-	if len(covered) == 0 && !s.requiresL7Enforcement() && !istio.SelectsNobody(s.selector) {
+	if len(covered) == 0 && !s.needsL7() && !istio.SelectsNobody(s.selector) {
 		return
 	}
 	if s.policy == nil {
@@ -35,29 +35,29 @@ func (p *migrationPlanner) convertResource(s sidecarPolicyResource) {
 		p.addWaypointPolicies(s, covered)
 		p.addZtunnelPolicy(s, len(covered) > 0)
 	}
-	p.warnIfPolicyEnforcementChanges(s, covered)
+	p.checkEnforcement(s, covered)
 	// Other namespaces still need a mesh-wide resource.
 	if s.Namespace == p.Namespace && p.Namespace != p.originalMesh.RootNamespace() {
 		p.ReplacedResources = append(p.ReplacedResources, s.Object)
 	}
 }
 
-// warnIfPolicyEnforcementChanges adds a warning to the migration plan wherever
-// the sidecar policy s will be enforced differently after the move to a
-// waypoint. covered lists the Services for which the waypoint will enforce s.
-func (p *migrationPlanner) warnIfPolicyEnforcementChanges(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
-	selectsAny := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
-		return svc.computeSelectorCoverage(s.selector) != selectsNoPods
+// checkEnforcement adds a warning to the migration plan wherever the sidecar
+// policy s will be enforced differently after the move to a waypoint. covered
+// lists the Services for which the waypoint will enforce s.
+func (p *migrationPlanner) checkEnforcement(s sidecarPolicy, covered []*backedService) {
+	selectsAny := slices.ContainsFunc(p.services, func(svc *backedService) bool {
+		return svc.selectorCoverage(s.selector) != selectsNoPods
 	})
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
 			continue
 		}
 		selectsAny = true
-		hasService := slices.ContainsFunc(p.services, func(svc *serviceWithWorkloads) bool {
+		hasService := slices.ContainsFunc(p.services, func(svc *backedService) bool {
 			return slices.Contains(svc.workloads, w)
 		})
-		if !hasService && !w.Gateway && s.requiresL7Enforcement() {
+		if !hasService && !w.Gateway && s.needsL7() {
 			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the "+
 				"workload has no Service", s, w.Name)
 		}
@@ -65,7 +65,7 @@ func (p *migrationPlanner) warnIfPolicyEnforcementChanges(s sidecarPolicyResourc
 	if s.Namespace != p.Namespace {
 		return
 	}
-	if !selectsAny && s.requiresL7Enforcement() {
+	if !selectsAny && s.needsL7() {
 		p.addLimitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
 	}
 	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool {
@@ -91,7 +91,7 @@ func (p *migrationPlanner) warnIfPolicyEnforcementChanges(s sidecarPolicyResourc
 
 // unusedResourceName returns an unused name for a resource that is derived from
 // s.
-func (p *migrationPlanner) unusedResourceName(s sidecarPolicyResource, suffix string) string {
+func (p *migrationPlanner) unusedResourceName(s sidecarPolicy, suffix string) string {
 	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
 	name := base
 	for i := 2; p.usedNames[name]; i++ {
@@ -101,18 +101,18 @@ func (p *migrationPlanner) unusedResourceName(s sidecarPolicyResource, suffix st
 	return name
 }
 
-func targetRefs(services []*serviceWithWorkloads) (refs []*typev1beta1.PolicyTargetReference) {
+func targetRefs(services []*backedService) (refs []*typev1beta1.PolicyTargetReference) {
 	for _, s := range services {
 		refs = append(refs, &typev1beta1.PolicyTargetReference{Kind: "Service", Name: s.Name})
 	}
 	return refs
 }
 
-func (p *migrationPlanner) copyRequestAuthnToWaypoint(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
+func (p *migrationPlanner) copyRequestAuthnToWaypoint(s sidecarPolicy, covered []*backedService) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.requestAuthenticationSpec)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
-		p.generatedYAMLByFileKind[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
+		p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
 	}
 }
 
@@ -120,10 +120,10 @@ func (p *migrationPlanner) copyRequestAuthnToWaypoint(s sidecarPolicyResource, c
 // Services in covered, and adds them to the migration plan. Pod ports in the
 // rules are translated to each Service's ports. Services that end up with
 // identical rules share one policy.
-func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered []*serviceWithWorkloads) {
+func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicy, covered []*backedService) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
-		services []*serviceWithWorkloads
+		services []*backedService
 	}
 	var groups []*group
 	byRules := map[string]*group{}
@@ -132,7 +132,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 		spec.Selector = nil
 		if policyTestsDestinationPort(spec) {
 			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool {
-				return !p.mapPodPortsToServicePorts(svc).translateRulePorts(r)
+				return !p.mapPorts(svc).translateRulePorts(r)
 			})
 		}
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
@@ -149,7 +149,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 	for _, g := range groups {
 		for services := range slices.Chunk(g.services, maxTargetRefs) {
 			g.spec.TargetRefs = targetRefs(services)
-			p.generatedYAMLByFileKind[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
+			p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), g.spec)
 		}
 	}
 }
@@ -160,7 +160,7 @@ func (p *migrationPlanner) addWaypointPolicies(s sidecarPolicyResource, covered 
 // requests, so the new policy denies a whole connection if the sidecar policy
 // could have denied any request on it. It makes an exception for the waypoint if
 // behindWaypoint is true.
-func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource, behindWaypoint bool) {
+func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicy, behindWaypoint bool) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry-run policy protects nothing.
 	}
@@ -182,7 +182,7 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource, behindWaypo
 			spec.Rules = slices.Insert(spec.Rules, 0, fromWaypoint)
 		}
 	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
-		if s.requiresL7Enforcement() {
+		if s.needsL7() {
 			file = DenyDirectAccessFile
 		} else if s.Namespace != p.Namespace {
 			// ztunnel enforces the mesh-wide policy itself.
@@ -199,6 +199,6 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicyResource, behindWaypo
 	default: // AUDIT does not affect decisions.
 	}
 	if len(spec.Rules) > 0 || old.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW {
-		p.generatedYAMLByFileKind[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
+		p.files[file].add(s, p.Namespace, p.unusedResourceName(s, "ztunnel"), spec)
 	}
 }

@@ -14,7 +14,7 @@ func (p *migrationPlanner) checkSidecars() {
 	set := p.originalMesh
 	pods := set.Workloads(p.Namespace)
 	for _, s := range p.services {
-		if s.hasNoWorkloadManifest {
+		if s.noWorkload {
 			pods = append(pods, s.workloads...)
 		}
 	}
@@ -45,7 +45,7 @@ func (p *migrationPlanner) checkSidecars() {
 }
 
 func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
-	behindWaypoint := slices.ContainsFunc(p.services, func(s *serviceWithWorkloads) bool {
+	behindWaypoint := slices.ContainsFunc(p.services, func(s *backedService) bool {
 		return s.usesWaypoint && slices.Contains(s.workloads, w)
 	})
 	for _, n := range p.originalMesh.NetworkPolicies {
@@ -63,7 +63,7 @@ func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
 
 // checkRoutes lists the routes that change what the policies of s see. A sidecar
 // authorizes a request after routing, but a waypoint does so before.
-func (p *migrationPlanner) checkRoutes(s *serviceWithWorkloads, sources []sidecarPolicyResource) {
+func (p *migrationPlanner) checkRoutes(s *backedService, sources []sidecarPolicy) {
 	set := p.originalMesh
 	for _, r := range set.MeshRoutes(s.Object) {
 		if !s.usesWaypoint || r.Namespace != p.Namespace {

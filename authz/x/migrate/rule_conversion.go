@@ -18,9 +18,8 @@ func ruleSourceWithoutL7Fields(s *securityv1beta1.Source) *securityv1beta1.Sourc
 	return s
 }
 
-// ruleOperationWithoutL7Fields returns the part of an operation that ztunnel
-// can evaluate.
-func ruleOperationWithoutL7Fields(o *securityv1beta1.Operation) *securityv1beta1.Operation {
+// l4Operation returns the part of an operation that ztunnel can evaluate.
+func l4Operation(o *securityv1beta1.Operation) *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}
 }
 
@@ -29,7 +28,7 @@ func sourceNeedsHTTP(f *securityv1beta1.Rule_From) bool {
 }
 
 func operationNeedsHTTP(t *securityv1beta1.Rule_To) bool {
-	return proto.Size(ruleOperationWithoutL7Fields(t.GetOperation())) != proto.Size(t.GetOperation())
+	return proto.Size(l4Operation(t.GetOperation())) != proto.Size(t.GetOperation())
 }
 
 func whenConditionRequiresL7(c *securityv1beta1.Condition) bool {
@@ -51,17 +50,17 @@ func stripL7Conditions(r *securityv1beta1.Rule) {
 		f.Source = ruleSourceWithoutL7Fields(f.GetSource())
 	}
 	for _, t := range r.To {
-		t.Operation = ruleOperationWithoutL7Fields(t.GetOperation())
+		t.Operation = l4Operation(t.GetOperation())
 	}
 	r.When = slices.DeleteFunc(r.When, whenConditionRequiresL7)
-	removeMatchAllFromAndToLists(r)
+	dropMatchAll(r)
 }
 
-// removeMatchAllFromAndToLists removes the "from" list of r if any of its
-// sources is empty, and the "to" list if any of its operations is empty. An
-// empty entry is meant to match everything, but Istio rejects it. Omitting the
-// list has the intended meaning and is valid.
-func removeMatchAllFromAndToLists(r *securityv1beta1.Rule) {
+// dropMatchAll removes the "from" list of r if any of its sources is empty, and
+// the "to" list if any of its operations is empty. An empty entry is meant to
+// match everything, but Istio rejects it. Omitting the list has the intended
+// meaning and is valid.
+func dropMatchAll(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
 	}
@@ -73,7 +72,7 @@ func removeMatchAllFromAndToLists(r *securityv1beta1.Rule) {
 func policyTestsDestinationPort(spec *securityv1beta1.AuthorizationPolicy) bool {
 	return slices.ContainsFunc(spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return slices.ContainsFunc(r.GetTo(), func(t *securityv1beta1.Rule_To) bool {
-			return proto.Size(ruleOperationWithoutL7Fields(t.GetOperation())) > 0
+			return proto.Size(l4Operation(t.GetOperation())) > 0
 		}) ||
 			slices.ContainsFunc(r.GetWhen(), func(c *securityv1beta1.Condition) bool {
 				return c.GetKey() == "destination.port"
@@ -81,15 +80,13 @@ func policyTestsDestinationPort(spec *securityv1beta1.AuthorizationPolicy) bool 
 	})
 }
 
-// A podToServicePortMap maps each pod port to the Service ports that route to
-// it.
-type podToServicePortMap map[uint64][]string
+// A portMap maps each pod port to the Service ports that route to it.
+type portMap map[uint64][]string
 
-// mapPodPortsToServicePorts returns the mapping from pod ports to the ports of
-// the Service s. It returns nil if a target port is unknown or differs between
-// workloads.
-func (p *migrationPlanner) mapPodPortsToServicePorts(s *serviceWithWorkloads) podToServicePortMap {
-	ports := podToServicePortMap{}
+// mapPorts returns the mapping from pod ports to the ports of the Service s. It
+// returns nil if a target port is unknown or differs between workloads.
+func (p *migrationPlanner) mapPorts(s *backedService) portMap {
+	ports := portMap{}
 	for _, port := range s.Ports {
 		target := p.originalMesh.PodPort(s.Object, port.Number, s.workloads[0])
 		for _, w := range s.workloads {
@@ -105,29 +102,29 @@ func (p *migrationPlanner) mapPodPortsToServicePorts(s *serviceWithWorkloads) po
 // translateRulePorts replaces the pod ports of r with Service ports. It returns
 // false if the rule can no longer match, because the Service does not expose
 // its ports.
-func (m podToServicePortMap) translateRulePorts(r *securityv1beta1.Rule) bool {
+func (m portMap) translateRulePorts(r *securityv1beta1.Rule) bool {
 	canMatch, hadTo := true, len(r.To) > 0
 	r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
 		o := t.GetOperation()
-		return o != nil && !m.rewritePortsAndNotPorts(&o.Ports, &o.NotPorts)
+		return o != nil && !m.rewritePorts(&o.Ports, &o.NotPorts)
 	})
 	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
 		if c.GetKey() != "destination.port" {
 			return false
 		}
-		canMatch = m.rewritePortsAndNotPorts(&c.Values, &c.NotValues) && canMatch
+		canMatch = m.rewritePorts(&c.Values, &c.NotValues) && canMatch
 		return len(c.Values)+len(c.NotValues) == 0
 	})
 	canMatch = canMatch && hadTo == (len(r.To) > 0)
-	removeMatchAllFromAndToLists(r)
+	dropMatchAll(r)
 	return canMatch
 }
 
-// rewritePortsAndNotPorts replaces the pod ports in a rule's ports and notPorts
-// lists with the corresponding Service ports. Pod ports that the Service does
-// not expose are dropped. It returns false if ports was not empty and all of
-// its entries were dropped.
-func (m podToServicePortMap) rewritePortsAndNotPorts(ports, notPorts *[]string) bool {
+// rewritePorts replaces the pod ports in a rule's ports and notPorts lists with
+// the corresponding Service ports. Pod ports that the Service does not expose
+// are dropped. It returns false if ports was not empty and all of its entries
+// were dropped.
+func (m portMap) rewritePorts(ports, notPorts *[]string) bool {
 	hadPorts := len(*ports) > 0
 	for _, list := range []*[]string{ports, notPorts} {
 		var translated []string

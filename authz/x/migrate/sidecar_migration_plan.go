@@ -30,9 +30,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A SidecarToWaypointPlan describes the migration of one namespace from
-// sidecars to a waypoint.
-type SidecarToWaypointPlan struct {
+// A Plan describes the migration of one namespace from sidecars to a waypoint.
+type Plan struct {
 	Namespace string
 	// Waypoint is the name of the waypoint's Gateway. The plan creates the
 	// Gateway unless it is already in the input.
@@ -78,21 +77,21 @@ const (
 	DenyDirectAccessFile
 )
 
-// A serviceWithWorkloads is a Service in the migrated namespace, together with
-// the workloads that it selects.
-type serviceWithWorkloads struct {
+// A backedService is a Service in the migrated namespace, together with the
+// workloads that it selects.
+type backedService struct {
 	*istio.Service
 	workloads []*istio.Workload
-	// hasNoWorkloadManifest is true if the input has no workload for the
-	// Service, so that only the labels of the Service's selector are known.
-	hasNoWorkloadManifest bool
+	// noWorkload is true if the input has no workload for the Service, so that
+	// only the labels of the Service's selector are known.
+	noWorkload bool
 	// usesWaypoint is true if the Service will use the waypoint.
 	usesWaypoint bool
 }
 
-// A sidecarPolicyResource is an AuthorizationPolicy or RequestAuthentication
-// that the namespace's sidecars enforce and that must be converted.
-type sidecarPolicyResource struct {
+// A sidecarPolicy is an AuthorizationPolicy or RequestAuthentication that the
+// namespace's sidecars enforce and that must be converted.
+type sidecarPolicy struct {
 	istio.Object
 	selector *typev1beta1.WorkloadSelector
 	// nil for a RequestAuthentication.
@@ -100,11 +99,11 @@ type sidecarPolicyResource struct {
 	requestAuthenticationSpec *securityv1beta1.RequestAuthentication // nil for a policy
 }
 
-func (s sidecarPolicyResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
+func (s sidecarPolicy) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
 
-// requiresL7Enforcement reports whether enforcing s requires inspecting HTTP,
-// which ztunnel cannot do.
-func (s sidecarPolicyResource) requiresL7Enforcement() bool {
+// needsL7 reports whether enforcing s requires inspecting HTTP, which ztunnel
+// cannot do.
+func (s sidecarPolicy) needsL7() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
@@ -112,17 +111,17 @@ func (s sidecarPolicyResource) requiresL7Enforcement() bool {
 
 // A migrationPlanner holds the state of one call to [New].
 type migrationPlanner struct {
-	*SidecarToWaypointPlan
-	services                []*serviceWithWorkloads
-	usedNames               map[string]bool // existing and generated resource names
-	generatedYAMLByFileKind [3]yamlStream
+	*Plan
+	services  []*backedService
+	usedNames map[string]bool // existing and generated resource names
+	files     [3]yamlStream
 }
 
 // New plans the migration of a namespace to the waypoint with the given name.
-func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan, error) {
+func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 	p := &migrationPlanner{
-		SidecarToWaypointPlan: &SidecarToWaypointPlan{Namespace: namespace, Waypoint: waypoint},
-		usedNames:             map[string]bool{},
+		Plan:      &Plan{Namespace: namespace, Waypoint: waypoint},
+		usedNames: map[string]bool{},
 	}
 	var err error
 	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
@@ -145,15 +144,15 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 	}
 	p.checkSidecars()
 	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
-		if p.generatedYAMLByFileKind[kind].err != nil {
-			return nil, p.generatedYAMLByFileKind[kind].err
+		if p.files[kind].err != nil {
+			return nil, p.files[kind].err
 		}
-		if text := p.generatedYAMLByFileKind[kind].text; len(text) > 0 {
+		if text := p.files[kind].text; len(text) > 0 {
 			p.Files = append(p.Files, StepManifestFile{Name: name, Kind: FileKind(kind), YAML: text})
 		}
 	}
 	p.addSteps()
-	return p.SidecarToWaypointPlan, nil
+	return p.Plan, nil
 }
 
 // assumeSidecarsInNamespace returns the manifests to use as the starting point
@@ -162,7 +161,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*SidecarToWaypointPlan,
 // none, it returns an error. If they show neither, it returns a copy of set
 // with sidecar injection enabled for the namespace.
 func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.Set, error) {
-	mode := set.NamespaceDataplaneMode(namespace)
+	mode := set.DataplaneMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
 	if mode != istio.ModeUnknown && !set.MayBeLabeled(namespace) {
 		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
@@ -186,7 +185,7 @@ func assumeSidecarsInNamespace(set *manifest.Set, namespace string) (*manifest.S
 	return c, nil
 }
 
-func (p *SidecarToWaypointPlan) addLimitation(format string, args ...any) {
+func (p *Plan) addLimitation(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Limitations, text) {
 		p.Limitations = append(p.Limitations, text)
 	}
@@ -197,7 +196,7 @@ func (p *migrationPlanner) addGateway() error {
 	switch g := p.originalMesh.GatewayByName(p.Namespace, p.Waypoint); {
 	case len(p.Services) == 0:
 	case g == nil:
-		p.generatedYAMLByFileKind[WaypointFile].addGateway(p.Namespace, p.Waypoint)
+		p.files[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
 		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint",
 			p.Namespace, p.Waypoint)
@@ -212,8 +211,8 @@ func (p *migrationPlanner) addGateway() error {
 // the waypoint. These are the policies without targetRefs in the namespace
 // being migrated and in the root namespace. Policies that select only gateway
 // pods are excluded.
-func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource) {
-	add := func(s sidecarPolicyResource, spec manifest.PolicyAttachmentSpec) {
+func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicy) {
+	add := func(s sidecarPolicy, spec manifest.AttachmentSpec) {
 		if s.Namespace == p.Namespace {
 			p.usedNames[s.Name] = true
 		} else if s.Namespace != p.originalMesh.RootNamespace() {
@@ -226,20 +225,20 @@ func (p *migrationPlanner) resourcesToConvert() (sources []sidecarPolicyResource
 		labels := s.selector.GetMatchLabels()
 		if len(labels) > 0 &&
 			(p.originalMesh.IsGateway(s.Namespace, labels) ||
-				p.originalMesh.SelectorMatchesGatewayPods(s.Namespace, labels)) {
+				p.originalMesh.SelectsGateway(s.Namespace, labels)) {
 			return
 		}
 		sources = append(sources, s)
 	}
 	for i := range p.originalMesh.Policies {
 		policy := &p.originalMesh.Policies[i].Policy
-		add(sidecarPolicyResource{
+		add(sidecarPolicy{
 			Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name},
 			policy: policy,
 		}, policy.Spec)
 	}
 	for _, a := range p.originalMesh.Authentications {
-		add(sidecarPolicyResource{
+		add(sidecarPolicy{
 			Object: istio.Object{
 				Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name,
 			},
@@ -260,7 +259,7 @@ const (
 	selectsAllPods
 )
 
-func (s *serviceWithWorkloads) computeSelectorCoverage(selector *typev1beta1.WorkloadSelector) podSelectorCoverage {
+func (s *backedService) selectorCoverage(selector *typev1beta1.WorkloadSelector) podSelectorCoverage {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.Mode != istio.NotInMesh && w.IsSelectedBy(selector) {
@@ -272,7 +271,7 @@ func (s *serviceWithWorkloads) computeSelectorCoverage(selector *typev1beta1.Wor
 		return selectsAllPods
 	case selected > 0:
 		return selectsSomePods
-	case !s.hasNoWorkloadManifest:
+	case !s.noWorkload:
 		return selectsNoPods
 	}
 	for key, value := range selector.GetMatchLabels() {
@@ -287,14 +286,14 @@ func (s *serviceWithWorkloads) computeSelectorCoverage(selector *typev1beta1.Wor
 // waypoint policy applies to a whole Service. A Service whose pods have
 // different policies therefore does not get a waypoint, because merging the
 // policies could allow more than before.
-func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResource) {
+func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicy) {
 	for i := range p.originalMesh.Mesh.Services {
-		s := &serviceWithWorkloads{Service: &p.originalMesh.Mesh.Services[i]}
+		s := &backedService{Service: &p.originalMesh.Mesh.Services[i]}
 		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
 		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.hasNoWorkloadManifest = []*istio.Workload{
+			s.workloads, s.noWorkload = []*istio.Workload{
 				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector), Mode: istio.HasSidecar},
 			}, true
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
@@ -316,15 +315,15 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicyResou
 
 // hasHTTPRules reports whether a policy that ztunnel cannot enforce may select a
 // pod of s.
-func (s *serviceWithWorkloads) hasHTTPRules(sources []sidecarPolicyResource) bool {
-	return slices.ContainsFunc(sources, func(x sidecarPolicyResource) bool {
-		return x.requiresL7Enforcement() && s.computeSelectorCoverage(x.selector) != selectsNoPods
+func (s *backedService) hasHTTPRules(sources []sidecarPolicy) bool {
+	return slices.ContainsFunc(sources, func(x sidecarPolicy) bool {
+		return x.needsL7() && s.selectorCoverage(x.selector) != selectsNoPods
 	})
 }
 
 // waypointIneligibleReason returns the reason why s cannot use the waypoint, or
 // "" if it can.
-func (p *migrationPlanner) waypointIneligibleReason(s *serviceWithWorkloads, sources []sidecarPolicyResource) string {
+func (p *migrationPlanner) waypointIneligibleReason(s *backedService, sources []sidecarPolicy) string {
 	switch {
 	case s.Kind != "Service":
 		return "only Kubernetes Services are converted"
@@ -332,13 +331,13 @@ func (p *migrationPlanner) waypointIneligibleReason(s *serviceWithWorkloads, sou
 		return "it is headless, so clients connect to its pods directly"
 	}
 	for _, x := range sources {
-		switch covered := s.computeSelectorCoverage(x.selector); {
-		case covered == selectsSomePods && s.hasNoWorkloadManifest:
+		switch covered := s.selectorCoverage(x.selector); {
+		case covered == selectsSomePods && s.noWorkload:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == selectsSomePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
 		case covered == selectsAllPods && x.policy != nil && policyTestsDestinationPort(x.policy.Spec) &&
-			p.mapPodPortsToServicePorts(s) == nil:
+			p.mapPorts(s) == nil:
 			return fmt.Sprintf(
 				"%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}

@@ -101,8 +101,8 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 
 func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.AuthzDecision {
 	t.Helper()
-	result, err := j.Evaluate(proxypath.ClientAndDestinationOptions{
-		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipTargetNameCheck: true,
+	result, err := j.Evaluate(proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipNameCheck: true,
 	}, &q)
 	if err != nil {
 		t.Fatal(err)

@@ -75,7 +75,7 @@ func (p *migrationPlanner) addSteps() {
 
 // meshAfter returns the mesh as it is after the first n steps. It parses the
 // generated files, so the result has exactly what the user applies.
-func (p *SidecarToWaypointPlan) meshAfter(n int) (*manifest.Set, error) {
+func (p *Plan) meshAfter(n int) (*manifest.Set, error) {
 	labels := p.originalMesh.NamespaceLabels(p.Namespace)
 	if labels == nil {
 		labels = map[string]string{}

@@ -23,11 +23,11 @@ type yamlStream struct {
 
 // add appends a resource with the given namespace, name and spec, of the same
 // kind as s.
-func (d *yamlStream) add(s sidecarPolicyResource, namespace, name string, spec proto.Message) {
+func (d *yamlStream) add(s sidecarPolicy, namespace, name string, spec proto.Message) {
 	metadata := map[string]any{"namespace": namespace, "name": name}
 	annotations := map[string]string{}
 	if s.policy != nil {
-		for _, name := range []string{istio.DryRun, lint.DisableLintRulesAnnotation} {
+		for _, name := range []string{istio.DryRun, lint.DisableAnnotation} {
 			if value := s.policy.Annotations[name]; value != "" {
 				annotations[name] = value
 			}
@@ -35,8 +35,8 @@ func (d *yamlStream) add(s sidecarPolicyResource, namespace, name string, spec p
 	}
 	// A policy for ztunnel is meant for the clients that bypass the waypoint.
 	if policy, ok := spec.(*securityv1beta1.AuthorizationPolicy); ok && len(policy.GetTargetRefs()) == 0 {
-		annotations[lint.DisableLintRulesAnnotation] = strings.TrimPrefix(
-			annotations[lint.DisableLintRulesAnnotation]+",selector-behind-waypoint", ",")
+		annotations[lint.DisableAnnotation] = strings.TrimPrefix(
+			annotations[lint.DisableAnnotation]+",selector-behind-waypoint", ",")
 	}
 	if len(annotations) > 0 {
 		metadata["annotations"] = annotations

@@ -18,7 +18,7 @@ import (
 
 // bypassedWaypoint returns the waypoint of the Service that a route on w leads
 // to, if w skips that Service's policies. Otherwise it returns nil.
-func (j *policyRevisionEvaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
+func (j *evaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
 	passesWaypoint := len(w.Proxies) > 0 && w.Proxies[0].Enforcer == istio.ByWaypoint
 	switch {
 	case w.Backend.Name == "":
@@ -28,7 +28,7 @@ func (j *policyRevisionEvaluator) bypassedWaypoint(called istio.Object, w *proxy
 	case !passesWaypoint && !isAtGateway(w.Rules[0]):
 		return nil // a sidecar bypasses the waypoint without a route too
 	}
-	o := j.clientAndDestination
+	o := j.pathOptions
 	o.TargetName, o.Port, o.Waypoint, o.Anonymous = manifest.ObjectName(w.Backend), w.BackendPort, "", false
 	plan, err := j.PossibleProxyPaths(o)
 	if err != nil {
@@ -51,7 +51,7 @@ func isSubset(set *manifest.Set, part, of istio.Object) bool {
 }
 
 // bypassedPolicies returns the policies that some route skips.
-func (j *policyRevisionEvaluator) bypassedPolicies() []istio.Policy {
+func (j *evaluator) bypassedPolicies() []istio.Policy {
 	var out []istio.Policy
 	seen := map[*proxypath.Proxy]bool{nil: true}
 	for _, plan := range j.plans {
@@ -82,8 +82,8 @@ type delivery struct {
 	request  query.Query // as the backend receives it
 }
 
-func (j *policyRevisionEvaluator) deliveries(q *query.Query) []delivery {
-	result, err := j.Evaluate(j.clientAndDestination, q)
+func (j *evaluator) deliveries(q *query.Query) []delivery {
+	result, err := j.Evaluate(j.pathOptions, q)
 	if err != nil {
 		j.err = err
 		return nil
@@ -91,7 +91,7 @@ func (j *policyRevisionEvaluator) deliveries(q *query.Query) []delivery {
 	var out []delivery
 	for i := range result.Paths {
 		d := delivery{path: &result.Paths[i], request: *q}
-		decider := proxypath.ResultOfDecidingProxy(result.ProxyResultsForEachPath[i])
+		decider := proxypath.DecidingResult(result.Results[i])
 		if decider != nil && decider.Decision() == proxypath.Deny {
 			continue
 		}
@@ -108,7 +108,7 @@ func (j *policyRevisionEvaluator) deliveries(q *query.Query) []delivery {
 
 // describeNewBypass returns how q reaches a Service that would deny it, or "" if
 // it does not, or if it did so before.
-func describeNewBypass(q *query.Query, was, is *policyRevisionEvaluator) string {
+func describeNewBypass(q *query.Query, was, is *evaluator) string {
 	for _, d := range is.deliveries(q) {
 		result, err := is.EvaluateAt(d.waypoint, d.request)
 		if err != nil {

@@ -3,7 +3,7 @@
 // sets, and groups the requests whose decision changes by the policies that
 // decide them.
 //
-//	target := proxypath.ClientAndDestinationOptions{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
+//	target := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"}}
 //	before := policydiff.PolicyRevision{Set: oldSet, Options: target}
 //	after := policydiff.PolicyRevision{Set: newSet, Options: target}
 //	report, err := policydiff.Compare(before, after, policydiff.Options{})
@@ -40,7 +40,7 @@ import (
 type PolicyRevision struct {
 	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
-	Options     proxypath.ClientAndDestinationOptions
+	Options     proxypath.Options
 }
 
 // Options configures [Compare].
@@ -135,9 +135,9 @@ type PolicyEdit struct {
 	// AttachmentOnly is true if the policy exists on both sides, and was only
 	// added to or removed from the target.
 	AttachmentOnly bool `json:"attachmentOnly,omitempty"`
-	// AffectsAuthzDecisions is true if at least one of the reported changes
-	// depends on this edit.
-	AffectsAuthzDecisions bool `json:"effect"`
+	// AffectsDecisions is true if at least one of the reported changes depends
+	// on this edit.
+	AffectsDecisions bool `json:"effect"`
 }
 
 func (c DecisionChange) String() string {
@@ -157,7 +157,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*policyRevisionEvaluator{"before": was, "after": is} {
+	for side, j := range map[string]*evaluator{"before": was, "after": is} {
 		for _, p := range j.listProxiesOnAllPaths() {
 			if _, err := j.CompiledRulesForProxy(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
@@ -190,7 +190,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		issuers = append(issuers, r.Issuer)
 	}
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		MeshAndProtocolSettings: is.meshSettingsForTestRequests(), PathOptions: after.PathOptions,
+		Settings: is.meshSettingsForTestRequests(), PathOptions: after.PathOptions,
 		RequestTemplate: o.DefaultRequest,
 		JWTIssuers:      issuers,
 		Ports:           o.Ports, MaxRequests: o.MaxRequests,
@@ -263,7 +263,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.PolicyEdits {
-		if err := report.markEditIfItAffectsDecisions(&report.PolicyEdits[i], was, is); err != nil {
+		if err := report.markEffective(&report.PolicyEdits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -286,15 +286,15 @@ func scoreRequestComplexity(q *query.Query) int {
 // for each policy edit, to find which edits cause the change.
 const maxSamplesPerChange = 50
 
-// markEditIfItAffectsDecisions sets e.AffectsAuthzDecisions if the policy edit
-// e is responsible for any changed authorization decision in the report. The
-// evaluators was and is hold the old and the new policies.
+// markEffective sets e.AffectsDecisions if the policy edit e is responsible for
+// any changed authorization decision in the report. The evaluators was and is
+// hold the old and the new policies.
 //
 // The edit is tested in two ways: it is applied alone to the old policies, and
 // reverted alone in the new policies. It is responsible if either test changes
 // the decision for one of the report's example requests.
-func (r *Report) markEditIfItAffectsDecisions(e *PolicyEdit, was, is *policyRevisionEvaluator) error {
-	for _, side := range [][2]*policyRevisionEvaluator{{was, is}, {is, was}} {
+func (r *Report) markEffective(e *PolicyEdit, was, is *evaluator) error {
+	for _, side := range [][2]*evaluator{{was, is}, {is, was}} {
 		swapped := side[0].cloneWithPolicyReplaced(e, side[1].enforcedPolicies)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
@@ -304,7 +304,7 @@ func (r *Report) markEditIfItAffectsDecisions(e *PolicyEdit, was, is *policyRevi
 					return err
 				}
 				if a != b {
-					e.AffectsAuthzDecisions = true
+					e.AffectsDecisions = true
 					return nil
 				}
 			}

@@ -36,7 +36,7 @@ func compareAndFormat(t *testing.T, before, after string) string {
 		fmt.Fprintf(&b, "%v\n    %s\n", c, c.ExampleRequest.ShellArgs())
 	}
 	for _, e := range report.PolicyEdits {
-		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.ChangeType, e.AffectsAuthzDecisions)
+		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.ChangeType, e.AffectsDecisions)
 	}
 	c := report.Coverage
 	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.MatchedRuleBranches, c.TotalRuleBranches,
@@ -52,7 +52,7 @@ func parsePolicyRevisionFromYAML(t *testing.T, text string) policydiff.PolicyRev
 	}
 	return policydiff.PolicyRevision{
 		Manifests: set,
-		Options: proxypath.ClientAndDestinationOptions{
+		Options: proxypath.Options{
 			TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
 		},
 		PathOptions: pathnorm.Base,

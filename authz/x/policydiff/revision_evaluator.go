@@ -17,14 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A policyRevisionEvaluator evaluates requests against one of the two policy
-// sets that are being compared: the one before the change or the one after it.
-type policyRevisionEvaluator struct {
+// A evaluator evaluates requests against one of the two policy sets that are
+// being compared: the one before the change or the one after it.
+type evaluator struct {
 	proxypath.Evaluator
-	clientAndDestination proxypath.ClientAndDestinationOptions
+	pathOptions proxypath.Options
 	// plans holds all paths of each kind of client to each port. The first is
 	// for an unknown client.
-	plans            []*proxypath.PossibleProxyChains
+	plans            []*proxypath.Chains
 	enforcedPolicies []istio.Policy // enforced by some proxy on a path
 	jwtRules         []jwtsim.JWTRuleSettings
 	rules            []*mesh.Rule
@@ -40,10 +40,10 @@ type policyRevisionEvaluator struct {
 	err error // evaluation error; aborts the comparison
 }
 
-func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluator, error) {
-	j := &policyRevisionEvaluator{
-		Evaluator:            proxypath.Evaluator{Manifests: s.Manifests, URLPathNormalization: s.PathOptions},
-		clientAndDestination: s.Options, unknowns: map[string]*manifest.Unknown{}, findsBypasses: o.FindBypasses,
+func newRevisionEvaluator(s PolicyRevision, o *Options) (*evaluator, error) {
+	j := &evaluator{
+		Evaluator:   proxypath.Evaluator{Manifests: s.Manifests, Normalization: s.PathOptions},
+		pathOptions: s.Options, unknowns: map[string]*manifest.Unknown{}, findsBypasses: o.FindBypasses,
 	}
 	clients := []string{""}
 	for _, group := range o.Clients {
@@ -55,7 +55,7 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 	}
 	var key strings.Builder
 	checksTokens := s.Manifests.HasAllAuthentications || len(s.Manifests.Authentications) > 0
-	fmt.Fprintln(&key, j.URLPathNormalization, checksTokens)
+	fmt.Fprintln(&key, j.Normalization, checksTokens)
 	policies := map[int]bool{}
 	options := s.Options
 	for _, options.ClientIdentity = range clients {
@@ -68,8 +68,8 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 			j.addPlan(&key, j.plans[len(j.plans)-1], policies)
 		}
 	}
-	j.clientAndDestination.Anonymous = true
-	options = j.clientAndDestination
+	j.pathOptions.Anonymous = true
+	options = j.pathOptions
 	for _, options.Port = range ports {
 		plan, err := j.PossibleProxyPaths(options)
 		if err != nil {
@@ -88,13 +88,13 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*policyRevisionEvaluato
 	return j, nil
 }
 
-func (j *policyRevisionEvaluator) hasWaypoint() bool {
+func (j *evaluator) hasWaypoint() bool {
 	return slices.ContainsFunc(j.listProxiesOnAllPaths(), func(p *proxypath.Proxy) bool {
 		return p.Enforcer == istio.ByWaypoint
 	})
 }
 
-func (j *policyRevisionEvaluator) addStrictPort(plan *proxypath.PossibleProxyChains) {
+func (j *evaluator) addStrictPort(plan *proxypath.Chains) {
 	if slices.ContainsFunc(plan.Paths, func(w proxypath.ProxySequence) bool {
 		return len(w.Proxies) > 1 && w.Proxies[1].RejectionReason != "" &&
 			w.Proxies[1].GatewayOrWorkload.Kind != "Workload"
@@ -104,7 +104,7 @@ func (j *policyRevisionEvaluator) addStrictPort(plan *proxypath.PossibleProxyCha
 }
 
 // addPlan records what decides the requests of plan, and describes it in key.
-func (j *policyRevisionEvaluator) addPlan(key io.Writer, plan *proxypath.PossibleProxyChains, policies map[int]bool) {
+func (j *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map[int]bool) {
 	fmt.Fprintln(key, plan.MayRequireMTLS, plan.IsPlainTCP, plan.DestinationPort)
 	for _, r := range plan.Rules {
 		fmt.Fprintln(key, r.Key())
@@ -126,7 +126,7 @@ func (j *policyRevisionEvaluator) addPlan(key io.Writer, plan *proxypath.Possibl
 		}
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
-			fmt.Fprintln(key, ";", p.Enforcer, p.Port, p.PrecedingWaypointIdentity, p.Target.TCP, p.Target.TrustDomains,
+			fmt.Fprintln(key, ";", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP, p.Target.TrustDomains,
 				p.ReceivesPlaintext, p.RejectionReason != "")
 			var names []string
 			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
@@ -147,7 +147,7 @@ func (j *policyRevisionEvaluator) addPlan(key io.Writer, plan *proxypath.Possibl
 	}
 }
 
-func (j *policyRevisionEvaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
+func (j *evaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
 	for _, plan := range j.plans {
 		for _, w := range plan.Paths {
@@ -193,7 +193,7 @@ type Unknown struct {
 	Changed bool
 }
 
-func listUnknowns(was, is *policyRevisionEvaluator) []Unknown {
+func listUnknowns(was, is *evaluator) []Unknown {
 	all := maps.Clone(was.unknowns)
 	maps.Copy(all, is.unknowns)
 	var out []Unknown
@@ -207,9 +207,9 @@ func listUnknowns(was, is *policyRevisionEvaluator) []Unknown {
 // requests: the Istio version, the trust domains, the root namespace and the
 // protocol. It names no proxy, because the requests are generated as the client
 // sends them, regardless of which proxies enforce the policies.
-func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
+func (j *evaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
-		Version: j.clientAndDestination.Version, TrustDomains: j.clientAndDestination.TrustDomains,
+		Version: j.pathOptions.Version, TrustDomains: j.pathOptions.TrustDomains,
 		RootNamespace: j.Manifests.RootNamespace(),
 		TCP:           j.plans[0].IsPlainTCP,
 	}
@@ -223,11 +223,9 @@ func (j *policyRevisionEvaluator) meshSettingsForTestRequests() istio.Target {
 // version of one policy. The edit e names the policy, and other
 // holds the policies with the version to use. If other does not contain the
 // policy, the copy evaluates requests without it.
-func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(
-	e *PolicyEdit, other []istio.Policy,
-) *policyRevisionEvaluator {
+func (j *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy) *evaluator {
 	out := *j
-	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, URLPathNormalization: j.URLPathNormalization,
+	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, Normalization: j.Normalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 			isEdited := func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name }
 			policies = slices.DeleteFunc(slices.Clone(policies), isEdited)
@@ -239,8 +237,8 @@ func (j *policyRevisionEvaluator) cloneWithPolicyReplaced(
 	return &out
 }
 
-func (j *policyRevisionEvaluator) authorizeRequest(q *query.Query) AuthzOutcome {
-	result, err := j.Evaluate(j.clientAndDestination, q)
+func (j *evaluator) authorizeRequest(q *query.Query) AuthzOutcome {
+	result, err := j.Evaluate(j.pathOptions, q)
 	if err != nil {
 		j.err = err
 		return AuthzOutcome{}

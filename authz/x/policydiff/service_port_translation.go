@@ -13,7 +13,7 @@ import (
 // withServicePorts returns policies with container ports translated to Service
 // ports. Policies that sidecars or ztunnel enforce refer to container ports,
 // but requests are generated with the ports that clients dial.
-func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*policyRevisionEvaluator) []istio.Policy {
+func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*evaluator) []istio.Policy {
 	servicePorts := map[string][]string{}
 	for _, j := range sides {
 		for _, plan := range j.plans {

@@ -30,10 +30,10 @@ func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	// Report invalid policies even if no case exercises them.
 	if _, err := istio.Compile(policies,
 		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Manifests.RootNamespace()}); err != nil {
-		return nil, a.Manifests.AddSourceLocationsToErrors(err)
+		return nil, a.Manifests.LocateErrors(err)
 	}
 	r := &policyTestRunner{
-		MeshUnderTest: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, URLPathNormalization: a.PathOptions},
+		MeshUnderTest: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, Normalization: a.PathOptions},
 		coverage:                 newCoverageTracker(policies),
 		coverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
 	}
@@ -49,10 +49,9 @@ func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	return out, nil
 }
 
-// translateRBACReasonToIstioTerms rewrites r, the reason why a clause did or
-// did not match, so that it uses AuthorizationPolicy terms instead of those of
-// Envoy RBAC.
-func translateRBACReasonToIstioTerms(r authz.Reason) authz.Reason {
+// istioReason rewrites r, the reason why a clause did or did not match, so that
+// it uses AuthorizationPolicy terms instead of those of Envoy RBAC.
+func istioReason(r authz.Reason) authz.Reason {
 	// istiod compiles a policy without rules to a rule that matches nothing.
 	if r.Attribute == "any" {
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}

@@ -23,13 +23,13 @@ var (
 	requestFields = append([]string{"for"}, fromAndToFields...)
 )
 
-func (p *testTableParser) parseFields(n *yaml.Node, at string, f *requestFieldSetters, knownKeys []string) {
-	p.forEachKeyRejectingUnknown(n, at, knownKeys, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
+func (p *testTableParser) parseFields(n *yaml.Node, at string, f *fieldSetters, knownKeys []string) {
+	p.eachKnownKey(n, at, knownKeys, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
 }
 
 // parseField parses the request field key, whose value is n, and adds a setter
 // for it to f.
-func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *requestFieldSetters) {
+func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *fieldSetters) {
 	switch key {
 	case "jwt":
 		claims := p.parseFreeformObject(n, at)
@@ -196,9 +196,9 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 	return true
 }
 
-// forEachKeyRejectingUnknown is like forEachMember but reports an error for any
-// key that is not in knownKeys.
-func (p *testTableParser) forEachKeyRejectingUnknown(
+// eachKnownKey is like forEachMember but reports an error for any key that is
+// not in knownKeys.
+func (p *testTableParser) eachKnownKey(
 	n *yaml.Node, at string, knownKeys []string, visit func(key string, v *yaml.Node),
 ) bool {
 	return p.forEachMember(n, at, func(key string, v *yaml.Node) {

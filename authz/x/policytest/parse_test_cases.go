@@ -62,7 +62,7 @@ func Parse(file string, data []byte) ([]Case, error) {
 	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
 		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
-		if line, cause := manifest.FindCharacterThatBreaksYAML(data); line > 0 {
+		if line, cause := manifest.FindInvalidChar(data); line > 0 {
 			return nil, Errors{{File: file, Line: line, Problem: "invalid YAML: " + cause}}
 		}
 		return nil, Errors{{File: file, Problem: strings.TrimPrefix(err.Error(), "yaml: ")}}
@@ -113,11 +113,11 @@ func (e Errors) Error() string {
 }
 
 type testTableParser struct {
-	file                    string
-	errors                  Errors
-	defaultRequestFields    requestFieldSetters
-	clientDefinitionsByName map[string]namedClientOrOperation
-	yamlMergeKeyCount       int
+	file                 string
+	errors               Errors
+	defaultRequestFields fieldSetters
+	clients              map[string]namedClientOrOperation
+	yamlMergeKeyCount    int
 }
 
 // A namedClientOrOperation is one entry of a test case's "from" list (a client)
@@ -125,7 +125,7 @@ type testTableParser struct {
 // show it.
 type namedClientOrOperation struct {
 	name          string
-	requestFields requestFieldSetters
+	requestFields fieldSetters
 }
 
 func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...any) {
@@ -134,9 +134,9 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 
 // parseTable parses the top-level object of the document.
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
-	p.clientDefinitionsByName = map[string]namedClientOrOperation{}
+	p.clients = map[string]namedClientOrOperation{}
 	var cases *yaml.Node
-	p.forEachKeyRejectingUnknown(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
+	p.eachKnownKey(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
 		case "defaults":
 			p.parseFields(v, "defaults", &p.defaultRequestFields, requestFields)
@@ -146,7 +146,7 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 				if name == "nobody" {
 					p.addError(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clientDefinitionsByName[name] = namedClientOrOperation{name, p.parseClientFields(v, at)}
+				p.clients[name] = namedClientOrOperation{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
@@ -163,9 +163,9 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 // combination of client and operation.
 func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
-	var own requestFieldSetters
+	var own fieldSetters
 	var from, to, expect *yaml.Node
-	ok := p.forEachKeyRejectingUnknown(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
+	ok := p.eachKnownKey(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
 		func(key string, v *yaml.Node) {
 			switch key {
 			case "name":
@@ -196,8 +196,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		p.addError(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
-	clients := p.parseClientsOrOperations(from, at+".from", p.parseClient)
-	operations := p.parseClientsOrOperations(to, at+".to", p.parseOperation)
+	clients := p.parseNamed(from, at+".from", p.parseClient)
+	operations := p.parseNamed(to, at+".to", p.parseOperation)
 	decisions := p.parseDecisionMatrix(expect, at+".expect", &clients, len(operations), from != nil)
 	if decisions == nil {
 		return nil
@@ -207,7 +207,7 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 		for j, operation := range operations {
 			one := c
 			one.Expect.Decision = decisions[i][j]
-			for _, f := range []*requestFieldSetters{
+			for _, f := range []*fieldSetters{
 				&p.defaultRequestFields, &own, &caller.requestFields, &operation.requestFields,
 			} {
 				f.applyToTestCase(&one)
@@ -297,10 +297,10 @@ func (p *testTableParser) parseDecision(n *yaml.Node, at string) (Decision, bool
 	return v, ok
 }
 
-// parseClientsOrOperations parses the "from" or "to" value n of a test case,
-// which is a single entry or a list. It calls the function read for each entry.
-// If n is nil, it returns one entry without fields.
-func (p *testTableParser) parseClientsOrOperations(
+// parseNamed parses the "from" or "to" value n of a test case, which is a
+// single entry or a list. It calls the function read for each entry. If n is
+// nil, it returns one entry without fields.
+func (p *testTableParser) parseNamed(
 	n *yaml.Node, at string, read func(*yaml.Node, string) namedClientOrOperation,
 ) []namedClientOrOperation {
 	switch {
@@ -334,11 +334,11 @@ func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOper
 		return namedClientOrOperation{f.displayName(), f}
 	}
 	name := p.parseString(n, at)
-	if c, ok := p.clientDefinitionsByName[name]; ok {
+	if c, ok := p.clients[name]; ok {
 		return c
 	}
 	if name != "nobody" && !strings.Contains(name, "/") {
-		known := slices.Sorted(maps.Keys(p.clientDefinitionsByName))
+		known := slices.Sorted(maps.Keys(p.clients))
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")
 		}
@@ -348,8 +348,8 @@ func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOper
 	return namedClientOrOperation{name, p.parseClientFields(n, at)}
 }
 
-func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFieldSetters {
-	var f requestFieldSetters
+func (p *testTableParser) parseClientFields(n *yaml.Node, at string) fieldSetters {
+	var f fieldSetters
 	if n.Kind == yaml.ScalarNode {
 		p.parseField("source", n, at, &f)
 		return f
@@ -360,7 +360,7 @@ func (p *testTableParser) parseClientFields(n *yaml.Node, at string) requestFiel
 
 // parseOperation parses one operation in the "to" list of a test case.
 func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrOperation {
-	var f requestFieldSetters
+	var f fieldSetters
 	if n.Kind != yaml.ScalarNode {
 		p.parseFields(n, at, &f, fromAndToFields)
 		return namedClientOrOperation{f.displayName(), f}
@@ -380,13 +380,13 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrO
 	return namedClientOrOperation{n.Value, f}
 }
 
-// requestFieldSetters holds the functions that apply the request fields of an
-// object to a Case, in order.
-type requestFieldSetters struct{ setters []func(*Case) }
+// fieldSetters holds the functions that apply the request fields of an object
+// to a Case, in order.
+type fieldSetters struct{ setters []func(*Case) }
 
-func (f *requestFieldSetters) appendSetter(set func(*Case)) { f.setters = append(f.setters, set) }
+func (f *fieldSetters) appendSetter(set func(*Case)) { f.setters = append(f.setters, set) }
 
-func (f *requestFieldSetters) applyToTestCase(c *Case) {
+func (f *fieldSetters) applyToTestCase(c *Case) {
 	for _, set := range f.setters {
 		set(c)
 	}
@@ -394,7 +394,7 @@ func (f *requestFieldSetters) applyToTestCase(c *Case) {
 
 // displayName returns a display name for a test case's client or operation,
 // made of the request fields that f sets.
-func (f *requestFieldSetters) displayName() string {
+func (f *fieldSetters) displayName() string {
 	var c Case
 	f.applyToTestCase(&c)
 	var words []string

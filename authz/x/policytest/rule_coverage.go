@@ -21,8 +21,8 @@ type PolicyRuleCoverage struct {
 	// target a Service or Gateway, or that select the pods of some case.
 	TotalRuleBranches   int `json:"alternatives"`
 	CoveredRuleBranches int `json:"hit"`
-	// UncoveredRuleBranches lists the alternatives that no case hits.
-	UncoveredRuleBranches []UncoveredRuleBranch `json:"missed,omitempty"`
+	// UncoveredBranches lists the alternatives that no case hits.
+	UncoveredBranches []UncoveredRuleBranch `json:"missed,omitempty"`
 	// ExcludedPolicies lists the policies without targetRefs whose pods no case
 	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
@@ -55,9 +55,9 @@ func (c PolicyRuleCoverage) Percent() float64 {
 type coverageTracker struct {
 	ruleBranches        []dnf.ExpandedRule
 	isRuleBranchCovered []bool
-	// isPolicyUsedByAnyTest records, for each policy, whether some case has a
-	// target that the policy applies to or hits the policy at a later proxy.
-	isPolicyUsedByAnyTest    []bool
+	// usedPolicies records, for each policy, whether some case has a target
+	// that the policy applies to or hits the policy at a later proxy.
+	usedPolicies             []bool
 	policies                 []istio.Policy
 	ruleAlternativesByPolicy [][]int // indexes into alternatives
 }
@@ -70,7 +70,7 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	}
 	return coverageTracker{
 		ruleBranches: all, isRuleBranchCovered: make([]bool, len(all)),
-		isPolicyUsedByAnyTest:    make([]bool, len(policies)),
+		usedPolicies:             make([]bool, len(policies)),
 		policies:                 policies,
 		ruleAlternativesByPolicy: of,
 	}
@@ -114,12 +114,12 @@ func actionOfDecidingPolicy(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// newRecorderForEachRuleBranch prepares to measure test coverage at the proxy
-// t. For each combination of a rule's "from" and "to" entries, it returns a
-// compiled matcher that marks the combination as covered when a request
-// matches. indexes selects policies from c.policies. Policies that do not apply
-// to t are skipped.
-func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
+// branchRecorders prepares to measure test coverage at the proxy t. For each
+// combination of a rule's "from" and "to" entries, it returns a compiled
+// matcher that marks the combination as covered when a request matches. indexes
+// selects policies from c.policies. Policies that do not apply to t are
+// skipped.
+func (c *coverageTracker) branchRecorders(indexes []int, t istio.Target) ([]ruleCoverageRecorder, error) {
 	var out []ruleCoverageRecorder
 	for _, i := range indexes {
 		rules, err := istio.Compile(c.policies[i:i+1], t)
@@ -134,7 +134,7 @@ func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Ta
 			continue
 		}
 		if len(c.ruleAlternativesByPolicy[i]) == 0 { // no alternatives that could be missed
-			c.isPolicyUsedByAnyTest[i] = true
+			c.usedPolicies[i] = true
 		}
 		for _, j := range c.ruleAlternativesByPolicy[i] {
 			a := &c.ruleBranches[j]
@@ -143,7 +143,7 @@ func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Ta
 				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
 			out = append(out, ruleCoverageRecorder{
-				m, actionOrder(a.Action().String()), &c.isRuleBranchCovered[j], &c.isPolicyUsedByAnyTest[i],
+				m, actionOrder(a.Action().String()), &c.isRuleBranchCovered[j], &c.usedPolicies[i],
 			})
 		}
 	}
@@ -153,13 +153,13 @@ func (c *coverageTracker) newRecorderForEachRuleBranch(indexes []int, t istio.Ta
 func (c *coverageTracker) result() PolicyRuleCoverage {
 	var out PolicyRuleCoverage
 	for i := range c.policies {
-		if p := &c.policies[i]; !hasTargetRefs(p) && !c.isPolicyUsedByAnyTest[i] {
+		if p := &c.policies[i]; !hasTargetRefs(p) && !c.usedPolicies[i] {
 			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
 		}
 	}
 	for i := range c.ruleBranches {
 		a := &c.ruleBranches[i]
-		if !hasTargetRefs(a.Policy()) && !c.isPolicyUsedByAnyTest[a.PolicyIndex] {
+		if !hasTargetRefs(a.Policy()) && !c.usedPolicies[a.PolicyIndex] {
 			continue
 		}
 		out.TotalRuleBranches++
@@ -171,10 +171,10 @@ func (c *coverageTracker) result() PolicyRuleCoverage {
 			PolicyName: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
 			PolicyIndex: a.PolicyIndex, FieldPath: fieldPathOfRuleBranch(a),
 		}
-		if !c.isPolicyUsedByAnyTest[a.PolicyIndex] {
+		if !c.usedPolicies[a.PolicyIndex] {
 			m.UnreachableReason = "no case has a target that this policy applies to"
 		}
-		out.UncoveredRuleBranches = append(out.UncoveredRuleBranches, m)
+		out.UncoveredBranches = append(out.UncoveredBranches, m)
 	}
 	return out
 }

@@ -16,7 +16,7 @@ import (
 type Result struct {
 	// SkippedInput lists the skipped input that the outcomes depend on. The
 	// caller sets it.
-	SkippedInput []manifest.SkippedManifest
+	SkippedInput []manifest.Skipped
 	Outcomes     []CaseOutcome
 	Coverage     PolicyRuleCoverage
 }
@@ -59,7 +59,7 @@ type policyTestRunner struct {
 func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	c.Query.ClientIdentity = r.Manifests.ExpandClient(c.Query.ClientIdentity, r.TargetOptions.TrustDomains)
 	o := CaseOutcome{Case: c}
-	options := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
+	options := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
 	options.Anonymous = c.Anonymous
 	if c.TargetName != "" {
 		options.TargetName = c.TargetName
@@ -81,7 +81,7 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 	if decision == proxypath.DependsOnProxyPath {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
-		if result.VariesOnlyByDestinationPod {
+		if result.VariesOnlyByPod {
 			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
 		if unknowns := result.DecidingUnknowns(); unknowns != nil {
@@ -122,13 +122,13 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 // request. For each proxy that the request reached, it marks the matching parts
 // of that proxy's policy rules as covered.
 func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error {
-	for _, proxyResult := range a.ProxyResultsForEachPath {
+	for _, proxyResult := range a.Results {
 		for i := range proxyResult {
 			s := &proxyResult[i]
 			probes, known := r.coverageRecordersByProxy[s.Rules]
 			if !known {
 				var err error
-				if probes, err = r.coverage.newRecorderForEachRuleBranch(r.Manifests.PolicyIndexesFor(&s.Target.Target),
+				if probes, err = r.coverage.branchRecorders(r.Manifests.PolicyIndexesFor(&s.Target.Target),
 					s.Target.Target); err != nil {
 					return err
 				}
@@ -244,7 +244,7 @@ func (r *policyTestRunner) explainWhyRuleMatched(reasons []authz.Reason) string 
 	}
 	var parts []string
 	for _, x := range reasons {
-		x = translateRBACReasonToIstioTerms(x)
+		x = istioReason(x)
 		parts = append(parts, x.Attribute+" "+x.Got)
 	}
 	return strings.Join(parts, ", ")
@@ -254,7 +254,7 @@ func (r *policyTestRunner) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for _, x := range reasons {
 		if x.AnyOf == nil {
-			parts = append(parts, translateRBACReasonToIstioTerms(x).String())
+			parts = append(parts, istioReason(x).String())
 			continue
 		}
 		var any []string

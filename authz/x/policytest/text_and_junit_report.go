@@ -23,9 +23,9 @@ func (r *Result) WriteText(w io.Writer, locateField LocatePolicyFieldFunc) error
 		}
 	}
 	c := r.Coverage
-	if len(c.UncoveredRuleBranches) > 0 {
+	if len(c.UncoveredBranches) > 0 {
 		b.WriteString("Not covered by any case:\n")
-		for _, m := range c.UncoveredRuleBranches {
+		for _, m := range c.UncoveredBranches {
 			at := ""
 			if locateField != nil {
 				at = locateField(m.PolicyIndex, m.FieldPath) + ": "

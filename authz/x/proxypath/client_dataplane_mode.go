@@ -16,9 +16,9 @@ import (
 type client struct {
 	// condition says when the description applies, if there are several.
 	condition string
-	// waypointBypassReason explains why the client's requests bypass waypoints.
-	// It is empty if they do not.
-	waypointBypassReason string
+	// bypassReason explains why the client's requests bypass waypoints. It is
+	// empty if they do not.
+	bypassReason string
 	// outsideMesh is true if the client's pods are not in the mesh, so that
 	// their connections have no identity.
 	outsideMesh bool
@@ -38,7 +38,7 @@ type client struct {
 // key returns a string that differs for clients whose requests pass through
 // different proxies.
 func (c *client) key(set *manifest.Set) string {
-	key := fmt.Sprint(c.waypointBypassReason != "", c.outsideMesh, c.keepsIdentity, c.hasSidecar, c.isGateway, " ",
+	key := fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.keepsIdentity, c.hasSidecar, c.isGateway, " ",
 		c.gatewayName)
 	if !c.hasSidecar {
 		return key
@@ -66,7 +66,7 @@ func clientsKey(set *manifest.Set, all []client) string {
 // ClientKey returns a string that is equal for client identities whose requests
 // pass through the same proxies. podMode is the option DefaultPodMode.
 func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
-	o := ClientAndDestinationOptions{ClientIdentity: identity, DefaultPodMode: podMode}
+	o := Options{ClientIdentity: identity, DefaultPodMode: podMode}
 	return clientsKey(set, classifyClient(set, istio.Object{}, &o))
 }
 
@@ -74,7 +74,7 @@ func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
 // to called: through a sidecar, as a gateway, in ambient mode or from outside
 // the mesh. It looks for pods and gateways that use the identity's service
 // account. It also recognizes a classic Istio gateway by the account's name.
-func classifyClient(set *manifest.Set, called istio.Object, o *ClientAndDestinationOptions) []client {
+func classifyClient(set *manifest.Set, called istio.Object, o *Options) []client {
 	identity := cmp.Or(o.ClientIdentity, "the client")
 	pod := &istio.Workload{}
 	if parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/"); len(parts) == 5 &&
@@ -84,7 +84,7 @@ func classifyClient(set *manifest.Set, called istio.Object, o *ClientAndDestinat
 	gateway := func(description, name string) []client {
 		c := client{isGateway: true, gatewayName: name}
 		if !set.IngressUsesWaypoint(called) {
-			c.waypointBypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label "+
+			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label "+
 				"the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
 		}
 		return []client{c}
@@ -117,8 +117,8 @@ func classifyClient(set *manifest.Set, called istio.Object, o *ClientAndDestinat
 	case len(all) > 1:
 	case manifest.IsGatewayServiceAccount(pod.ServiceAccount):
 		return gateway("an ingress gateway (assumed from its name)", "")
-	case set.NamespaceDataplaneMode(pod.Namespace) == istio.HasSidecar,
-		o.ClientsHaveSidecars && set.NamespaceDataplaneMode(pod.Namespace) != istio.Ambient:
+	case set.DataplaneMode(pod.Namespace) == istio.HasSidecar,
+		o.ClientsHaveSidecars && set.DataplaneMode(pod.Namespace) != istio.Ambient:
 		all = []client{newClient(identity, pod, istio.HasSidecar)}
 		all[0].condition = ""
 	default:
@@ -134,12 +134,12 @@ func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 	case istio.HasSidecar:
 		return client{
 			condition: "the client has a sidecar", hasSidecar: true, workload: w,
-			waypointBypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
+			bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
 		return client{
 			condition: "the client is not in the mesh", outsideMesh: true,
-			waypointBypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
+			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 				"have no identity and bypass waypoints", identity),
 		}
 	}
@@ -168,16 +168,16 @@ func ClientIdentities(sets ...*manifest.Set) []string {
 	for _, set := range sets {
 		for i := range set.Mesh.Gateways {
 			if g := &set.Mesh.Gateways[i]; !g.IsWaypoint() {
-				out = append(out, set.ServiceAccountPrincipal(g.Namespace, gatewayAccount(g)))
+				out = append(out, set.Principal(g.Namespace, gatewayAccount(g)))
 			}
 		}
 		for i := range set.Mesh.Workloads {
 			w := &set.Mesh.Workloads[i]
-			out = append(out, set.ServiceAccountPrincipal(w.Namespace, w.ServiceAccount))
+			out = append(out, set.Principal(w.Namespace, w.ServiceAccount))
 		}
 		// The classic gateway is installed with Istio and is rarely in the input.
 		if set.HasRewriteOnUndefinedGateway() {
-			out = append(out, set.ServiceAccountPrincipal(set.RootNamespace(), "istio-ingressgateway-service-account"))
+			out = append(out, set.Principal(set.RootNamespace(), "istio-ingressgateway-service-account"))
 		}
 	}
 	slices.Sort(out)

@@ -12,12 +12,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// A possibleDestinationPods describes pods that may be the destination of a
-// request.
-type possibleDestinationPods struct {
+// A candidatePods describes pods that may be the destination of a request.
+type candidatePods struct {
 	istio.Workload
-	workloadRef            istio.Object
-	unconfirmedPodsWarning string // "" if the pods are known to exist
+	workloadRef istio.Object
+	warning     string // "" if the pods are known to exist
 }
 
 // findWorkloadPaths adds the possible sequences of proxies for a request to a
@@ -25,19 +24,19 @@ type possibleDestinationPods struct {
 // Service in the manifests.
 func (f *pathFinder) findWorkloadPaths() {
 	o := f.foundPaths.Destination
-	var cases []possibleDestinationPods
+	var cases []candidatePods
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			cases = append(cases, possibleDestinationPods{Workload: *w, workloadRef: o})
+			cases = append(cases, candidatePods{Workload: *w, workloadRef: o})
 		}
 	}
 	if cases == nil {
 		waypoint, _ := f.manifests.NamespaceWaypoint(o.Namespace)
-		cases = []possibleDestinationPods{
+		cases = []candidatePods{
 			{
 				Workload: istio.Workload{
 					Namespace: o.Namespace, Labels: parseLabels(o.Name),
-					Mode:     f.manifests.NamespaceDataplaneMode(o.Namespace),
+					Mode:     f.manifests.DataplaneMode(o.Namespace),
 					Waypoint: waypoint,
 				}, workloadRef: o,
 			},
@@ -48,11 +47,11 @@ func (f *pathFinder) findWorkloadPaths() {
 
 // addPathsToPodAddresses adds the paths of requests to the addresses of pods,
 // each of which may have its own waypoint.
-func (f *pathFinder) addPathsToPodAddresses(cases []possibleDestinationPods) {
+func (f *pathFinder) addPathsToPodAddresses(cases []candidatePods) {
 	for rest := slices.Clone(cases); len(rest) > 0; {
 		first := rest[0]
-		var same []possibleDestinationPods
-		rest = slices.DeleteFunc(rest, func(c possibleDestinationPods) bool {
+		var same []candidatePods
+		rest = slices.DeleteFunc(rest, func(c candidatePods) bool {
 			equal := reflect.DeepEqual(c.Waypoint, first.Waypoint)
 			if equal {
 				same = append(same, c)
@@ -78,7 +77,7 @@ func (f *pathFinder) addPathsToPodAddresses(cases []possibleDestinationPods) {
 // be for workloads or for all traffic.
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
-	if at == nil || f.client.waypointBypassReason != "" || f.manifests.IsGateway(w.Namespace, w.Labels) {
+	if at == nil || f.client.bypassReason != "" || f.manifests.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
 	switch g := f.manifests.GatewayByName(at.Namespace, at.Name); {
@@ -133,7 +132,7 @@ func formatLabels(labels map[string]string) string {
 // pods may have other, unknown labels. servicePods then returns several
 // guesses: a pod with only the Service's selector labels, and pods that also
 // have the labels that a policy selects.
-func (f *pathFinder) servicePods() []possibleDestinationPods {
+func (f *pathFinder) servicePods() []candidatePods {
 	o := f.backend
 	svc := f.manifests.Service(o)
 	if svc == nil {
@@ -142,22 +141,22 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 	if len(svc.Selector) == 0 {
 		return nil // external or manually listed endpoints
 	}
-	var out []possibleDestinationPods
+	var out []candidatePods
 	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, svc.Selector) {
-		out = append(out, possibleDestinationPods{
+		out = append(out, candidatePods{
 			Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
 	}
-	outside := func(c possibleDestinationPods) bool { return !mesh.Selects(f.subset, c.Labels) }
+	outside := func(c candidatePods) bool { return !mesh.Selects(f.subset, c.Labels) }
 	if some := slices.DeleteFunc(slices.Clone(out), outside); len(some) > 0 {
 		return some
 	}
 	if len(out) > 0 {
 		return out
 	}
-	return f.guessPodLabelsFromSelectors(possibleDestinationPods{
+	return f.guessPodLabelsFromSelectors(candidatePods{
 		Workload: istio.Workload{
-			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace),
+			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.DataplaneMode(o.Namespace),
 		},
 		workloadRef: o,
 	}, func(map[string]string) bool { return true })
@@ -166,19 +165,19 @@ func (f *pathFinder) servicePods() []possibleDestinationPods {
 // guessPodsByName guesses the pods of a Service that is not in the input. It
 // uses a workload with the Service's name, or else pods that have this name as
 // a label value.
-func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
+func (f *pathFinder) guessPodsByName() []candidatePods {
 	o := f.backend
 	for _, w := range f.manifests.Workloads(o.Namespace) {
 		if w.Name == o.Name {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
-			return []possibleDestinationPods{
+			return []candidatePods{
 				{Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
 			}
 		}
 	}
-	base := possibleDestinationPods{
-		Workload:    istio.Workload{Namespace: o.Namespace, Mode: f.manifests.NamespaceDataplaneMode(o.Namespace)},
+	base := candidatePods{
+		Workload:    istio.Workload{Namespace: o.Namespace, Mode: f.manifests.DataplaneMode(o.Namespace)},
 		workloadRef: o,
 	}
 	return f.guessPodLabelsFromSelectors(base, func(labels map[string]string) bool {
@@ -194,9 +193,9 @@ func (f *pathFinder) guessPodsByName() []possibleDestinationPods {
 // A selector is skipped if the callback canHaveLabels returns false for its
 // labels.
 func (f *pathFinder) guessPodLabelsFromSelectors(
-	base possibleDestinationPods, canHaveLabels func(labels map[string]string) bool,
-) []possibleDestinationPods {
-	out := []possibleDestinationPods{base}
+	base candidatePods, canHaveLabels func(labels map[string]string) bool,
+) []candidatePods {
+	out := []candidatePods{base}
 	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
 		if mesh.Selects(more, base.Labels) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
@@ -208,15 +207,15 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.unconfirmedPodsWarning = "its pods have " + formatLabels(more)
-		if !slices.ContainsFunc(out, func(c possibleDestinationPods) bool {
-			return c.unconfirmedPodsWarning == with.unconfirmedPodsWarning
+		with.warning = "its pods have " + formatLabels(more)
+		if !slices.ContainsFunc(out, func(c candidatePods) bool {
+			return c.warning == with.warning
 		}) {
 			out = append(out, with)
 		}
 	}
 	if len(out) > 1 {
-		out[0].unconfirmedPodsWarning = "no policy selects its pods by label"
+		out[0].warning = "no policy selects its pods by label"
 	}
 	return out
 }
@@ -235,7 +234,7 @@ func labelsConflict(labels, selector map[string]string) bool {
 // precedingProxies, such as a waypoint, and then the pod's own proxy, such as
 // its sidecar or ztunnel, if that proxy can affect the decision. Pods with the
 // same policies share one route.
-func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDestinationPods) {
+func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidatePods) {
 	type group struct {
 		path ProxySequence
 		key  string
@@ -247,7 +246,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 	for i := range cases {
 		c := &cases[i]
 		modes := f.possibleDataplaneModes(c, len(precedingProxies) > 0)
-		uncertain = uncertain || len(modes) > 1 || c.unconfirmedPodsWarning != ""
+		uncertain = uncertain || len(modes) > 1 || c.warning != ""
 		for _, mode := range modes {
 			p, enforced := f.findInboundProxyOfPods(c, mode, precedingProxies)
 			transports := f.possibleInboundConnectionModes(&p)
@@ -255,11 +254,11 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 			for _, t := range transports {
 				p := p
 				if t.rejectionReason != "" {
-					p.PrecedingWaypointIdentity = "" // only the client itself sends plaintext
+					p.WaypointIdentity = "" // only the client itself sends plaintext
 				}
 				p.ReceivesPlaintext, p.RejectionReason = t.plaintext, t.rejectionReason
 				w := ProxySequence{
-					AppliesWhenText: c.unconfirmedPodsWarning, Proxies: slices.Clone(precedingProxies),
+					AppliesWhenText: c.warning, Proxies: slices.Clone(precedingProxies),
 				}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if p.Target.Workload != nil && !t.bypassesSidecar {
@@ -268,16 +267,16 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 				if decides {
 					w.Proxies, key = append(w.Proxies, p),
 						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
-					if f.warningThatWaypointWasGuessed != "" {
-						f.addNote("%s", f.warningThatWaypointWasGuessed)
-						f.warningThatWaypointWasGuessed = ""
+					if f.guessWarning != "" {
+						f.addNote("%s", f.guessWarning)
+						f.guessWarning = ""
 					}
 				}
 				for _, u := range w.Unknowns {
 					key += u.Key()
 				}
 				if c.Mode == istio.NotInMesh && len(modes) > 1 {
-					w.AppliesWhenText = joinConditionDescriptions(c.unconfirmedPodsWarning, map[istio.Mode]string{
+					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
 						istio.NotInMesh:  "the pods are not in the mesh, as the Namespace's manifest says",
 						istio.HasSidecar: "the Namespace is labeled for sidecars",
 						istio.Ambient:    "the Namespace is labeled for ambient mode",
@@ -285,10 +284,9 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 				}
 				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
 					p.Enforcer != istio.ByGateway {
-					w.AppliesWhenText = joinConditionDescriptions(c.unconfirmedPodsWarning,
-						map[istio.Mode]string{
-							istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
-						}[mode])
+					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
+						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
+					}[mode])
 				}
 				if w.AppliesWhenText == "" && len(cases) > 1 {
 					w.AppliesWhenText = "the request goes to " + describePods(c.workloadRef)
@@ -308,7 +306,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []possibleDe
 		groups[0].path.AppliesWhenText = ""
 	}
 	for _, g := range groups {
-		f.addProxySequenceToResult(g.path)
+		f.addSequence(g.path)
 	}
 }
 
@@ -337,7 +335,7 @@ func joinConditionDescriptions(a, b string) string {
 // sidecar, that the destination pod c may run in. If neither the manifests nor
 // the options specify the mode, both ambient and sidecar are returned. The
 // exception is a pod behind a waypoint, which is assumed to be ambient.
-func (f *pathFinder) possibleDataplaneModes(c *possibleDestinationPods, behindWaypoint bool) []istio.Mode {
+func (f *pathFinder) possibleDataplaneModes(c *candidatePods, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.manifests.IsGateway(c.Namespace, c.Labels):
 		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
@@ -368,7 +366,7 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 // enforced lists the policies that the proxy enforces, and is empty if there
 // are none.
 func (f *pathFinder) findInboundProxyOfPods(
-	c *possibleDestinationPods, mode istio.Mode, precedingProxies []Proxy,
+	c *candidatePods, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
 		return p, ""
@@ -396,7 +394,7 @@ func (f *pathFinder) findInboundProxyOfPods(
 		p.Target.TCP = f.isTCPAtSidecar(&w, p.Port)
 	}
 	if len(precedingProxies) > 0 {
-		p.PrecedingWaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
+		p.WaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
 	}
 	for _, policy := range f.manifests.PoliciesFor(&p.Target.Target) {
 		if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {

@@ -24,17 +24,17 @@ var workloadKinds = []string{
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	if f.TargetName == "" {
 		if len(f.manifests.CandidateTargets()) == 0 && f.manifests.HasWorkloadPolicies() {
-			return f.pickDestinationByPolicySelector()
+			return f.pickBySelector()
 		}
-		if len(f.manifests.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
+		if len(f.manifests.CandidateTargets()) == 0 && f.hasClassPolicy() {
 			// The same policies apply to all of them.
-			return f.destinationsOfGatewayClassPolicy()[0], nil
+			return f.classDestinations()[0], nil
 		}
 		return f.manifests.ChooseTarget(f.TargetOptions)
 	}
 	kind, rest, ok := strings.Cut(f.TargetName, "/")
 	if !ok || !slices.Contains(workloadKinds, strings.ToLower(kind)) {
-		if f.SkipTargetNameCheck {
+		if f.SkipNameCheck {
 			return manifest.ParseObjectInNamespace(f.TargetName, f.Namespace)
 		}
 		o, err := f.manifests.ChooseTarget(f.TargetOptions)
@@ -48,7 +48,7 @@ func (f *pathFinder) resolveTarget() (istio.Object, error) {
 		namespace, name = cmp.Or(f.Namespace, "default"), rest
 	}
 	o := istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
-	if strings.Contains(name, "=") || name == wildcardWorkloadName || f.SkipTargetNameCheck {
+	if strings.Contains(name, "=") || name == wildcardWorkloadName || f.SkipNameCheck {
 		return o, nil
 	}
 	var names []string
@@ -108,7 +108,7 @@ func (f *pathFinder) rejectMisspelledDestination(o istio.Object) error {
 	}
 	near := manifest.SuggestName(o.Name, same)
 	if len(names) == 0 ||
-		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.NamespaceHasObjectOfKind(o.Kind, o.Namespace) {
+		near == "" && f.manifests.HasNamespace(o.Namespace) && !f.manifests.HasKind(o.Kind, o.Namespace) {
 		if o.Kind == "Gateway" && !f.isGatewayUsedAsWaypoint(o) {
 			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
 				manifest.ObjectName(o))
@@ -136,27 +136,26 @@ func (f *pathFinder) isGatewayUsedAsWaypoint(gateway istio.Object) bool {
 
 // A destinationMatchedBySelector is a Service or workload whose pods are
 // covered by a policy with a label selector, or by a namespace-wide or
-// mesh-wide policy. Two such destinations have the same
-// dataPlaneModeAndPoliciesKey if they have the same data plane mode and the
-// same policies.
+// mesh-wide policy. Two such destinations have the same key if they have the
+// same data plane mode and the same policies.
 type destinationMatchedBySelector struct {
 	istio.Object
-	dataPlaneModeAndPoliciesKey string
+	key string
 }
 
-// pickDestinationByPolicySelector picks the Service or workload to evaluate
-// when the user names none and the policies use selectors instead of
-// targetRefs. It returns a destination that those policies apply to. It returns
-// an error if there is no such destination, or if the candidates differ in
-// their policies or data plane mode.
-func (f *pathFinder) pickDestinationByPolicySelector() (istio.Object, error) {
+// pickBySelector picks the Service or workload to evaluate when the user names
+// none and the policies use selectors instead of targetRefs. It returns a
+// destination that those policies apply to. It returns an error if there is no
+// such destination, or if the candidates differ in their policies or data plane
+// mode.
+func (f *pathFinder) pickBySelector() (istio.Object, error) {
 	all := f.destinationsMatchedBySelectors(false)
 	switch {
 	case len(all) == 0:
 		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
 			"target with --for")
 	case slices.ContainsFunc(all, func(t destinationMatchedBySelector) bool {
-		return t.dataPlaneModeAndPoliciesKey != all[0].dataPlaneModeAndPoliciesKey
+		return t.key != all[0].key
 	}):
 		var names []istio.Object
 		for _, t := range all {
@@ -167,15 +166,15 @@ func (f *pathFinder) pickDestinationByPolicySelector() (istio.Object, error) {
 	return all[0].Object, nil
 }
 
-// DestinationsAffectedByPolicies returns the destinations that a policy change
-// can affect:
+// AffectedDestinations returns the destinations that a policy change can
+// affect:
 //
 //   - the Services, ServiceEntries and Gateways that policies refer to or that
 //     use a waypoint,
 //   - the Services and workloads whose pods policies select, and
 //   - the pods that are known only from the selector of a policy.
-func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
-	f := &pathFinder{manifests: set, foundPaths: &PossibleProxyChains{}}
+func AffectedDestinations(set *manifest.Set) []istio.Object {
+	f := &pathFinder{manifests: set, foundPaths: &Chains{}}
 	out := set.CandidateTargets()
 	known := map[istio.Object]bool{}
 	for _, o := range out {
@@ -202,8 +201,8 @@ func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
 			add(istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name})
 		}
 	}
-	if f.hasGatewayClassPolicy() {
-		for _, o := range f.destinationsOfGatewayClassPolicy() {
+	if f.hasClassPolicy() {
+		for _, o := range f.classDestinations() {
 			if o.Kind != "Gateway" || len(out) == 0 || o.Name != wildcardResourceName && len(set.Mesh.Services) == 0 {
 				add(o)
 			}
@@ -212,15 +211,15 @@ func DestinationsAffectedByPolicies(set *manifest.Set) []istio.Object {
 	return out
 }
 
-// destinationsOfGatewayClassPolicy returns additional destinations for
-// evaluating a policy that targets the waypoint GatewayClass, and therefore all
-// waypoints. Services that are labeled to use a waypoint are not included. The
-// result lists, in order:
+// classDestinations returns additional destinations for evaluating a policy
+// that targets the waypoint GatewayClass, and therefore all waypoints. Services
+// that are labeled to use a waypoint are not included. The result lists, in
+// order:
 //   - the Services for which the manifests do not show whether they use a
 //     waypoint;
 //   - the waypoint Gateways;
 //   - a dummy Gateway that represents any other waypoint.
-func (f *pathFinder) destinationsOfGatewayClassPolicy() []istio.Object {
+func (f *pathFinder) classDestinations() []istio.Object {
 	var out []istio.Object
 	for i := range f.manifests.Mesh.Services {
 		if s := &f.manifests.Mesh.Services[i]; s.WaypointUnknown {
@@ -278,7 +277,7 @@ func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationMatch
 		}
 		if !found {
 			add(s.Object, istio.Workload{
-				Namespace: s.Namespace, Labels: s.Selector, Mode: f.manifests.NamespaceDataplaneMode(s.Namespace),
+				Namespace: s.Namespace, Labels: s.Selector, Mode: f.manifests.DataplaneMode(s.Namespace),
 			})
 		}
 	}
@@ -303,7 +302,7 @@ func (f *pathFinder) destinationsMatchedBySelectors(all bool) []destinationMatch
 // given labels, or a Service or Gateway whose pods would have them.
 func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]string) bool {
 	return len(f.manifests.WorkloadsWithLabels(namespace, labels)) > 0 ||
-		len(labels) > 0 && f.manifests.SelectorMatchesGatewayPods(namespace, labels) ||
+		len(labels) > 0 && f.manifests.SelectsGateway(namespace, labels) ||
 		f.manifests.HasServiceForPodLabels(namespace, labels)
 }
 
@@ -328,6 +327,6 @@ func (f *pathFinder) addSyntheticWorkloadTargets(all bool, add func(istio.Object
 			continue
 		}
 		add(istio.Object{Kind: "Workload", Namespace: namespace, Name: formatLabels(labels)},
-			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.manifests.NamespaceDataplaneMode(namespace)})
+			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.manifests.DataplaneMode(namespace)})
 	}
 }

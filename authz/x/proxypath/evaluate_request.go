@@ -19,8 +19,8 @@ import (
 // rules, so it must not be used by several goroutines concurrently. Its fields
 // must not be modified after the first method call.
 type Evaluator struct {
-	Manifests            *manifest.Set
-	URLPathNormalization pathnorm.Options
+	Manifests     *manifest.Set
+	Normalization pathnorm.Options
 	// TransformPolicies, if non-nil, is called with the policies of a proxy and
 	// returns the policies to evaluate instead.
 	TransformPolicies func(*Proxy, []istio.Policy) []istio.Policy
@@ -33,10 +33,10 @@ type Evaluator struct {
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
-	possiblePathsCache    map[proxyChainCacheKey]*PossibleProxyChains
-	proxyChainKeyByClient map[clientDestinationCacheKey]string
-	compiledRulesCache    map[string]*ProxyRules
-	rulesByProxy          map[*Proxy]*ProxyRules
+	possiblePathsCache map[proxyChainCacheKey]*Chains
+	chainKeys          map[clientDestinationCacheKey]string
+	compiledRulesCache map[string]*ProxyRules
+	rulesByProxy       map[*Proxy]*ProxyRules
 }
 
 type proxyChainCacheKey struct {
@@ -69,10 +69,10 @@ type ProxyRules struct {
 // An AuthzResultsByPath holds the authorization outcome of a request for each
 // sequence of proxies that the request may pass through.
 type AuthzResultsByPath struct {
-	*PossibleProxyChains
-	// ProxyResultsForEachPath holds the result of each proxy on each of the
-	// plan's paths, indexed by path and then by proxy.
-	ProxyResultsForEachPath [][]ProxyResult
+	*Chains
+	// Results holds the result of each proxy on each of the plan's paths,
+	// indexed by path and then by proxy.
+	Results [][]ProxyResult
 }
 
 // A ProxyResult is the outcome of a request at one proxy. Proxies after a
@@ -111,14 +111,14 @@ const (
 //
 // It returns an error if the policies are invalid or if the destination cannot
 // be determined.
-func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*AuthzResultsByPath, error) {
+func (j *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, error) {
 	o.ClientIdentity, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.IsTCPConnection
 	plan, err := j.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, err
 	}
 	plan = plan.For(q)
-	out := &AuthzResultsByPath{PossibleProxyChains: plan}
+	out := &AuthzResultsByPath{Chains: plan}
 	for i := range plan.Paths {
 		w := &plan.Paths[i]
 		results := make([]ProxyResult, len(w.Proxies))
@@ -128,7 +128,7 @@ func (j *Evaluator) Evaluate(o ClientAndDestinationOptions, q *query.Query) (*Au
 				return nil, err
 			}
 		}
-		out.ProxyResultsForEachPath = append(out.ProxyResultsForEachPath, results)
+		out.Results = append(out.Results, results)
 	}
 	return out, nil
 }
@@ -162,7 +162,7 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 		jwtsim.Forward(&seen, rules, claims)
 		seen.Claims = claims
 	}
-	request, err := seen.ToAuthzRequest(j.URLPathNormalization)
+	request, err := seen.ToAuthzRequest(j.Normalization)
 	if err != nil {
 		out.RejectReason = err.Error()
 		return out, nil //nolint:nilerr // a rejection is a result, not an error
@@ -174,7 +174,7 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 // PossibleProxyPaths returns the sequences of proxies that a request may pass
 // through between the client and the destination that o describes. It is like
 // [FindPossiblePaths], but caches its results for later calls.
-func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
+func (j *Evaluator) PossibleProxyPaths(o Options) (*Chains, error) {
 	client := o.ClientIdentity
 	o.ClientIdentity, o.Anonymous = "", o.Anonymous && client == ""
 	plan, err := j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName}, o)
@@ -182,10 +182,10 @@ func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*Possible
 		return plan, err
 	}
 	key := clientDestinationCacheKey{plan.Destination, client, o.DefaultPodMode, o.ClientsHaveSidecars}
-	kind, known := j.proxyChainKeyByClient[key]
+	kind, known := j.chainKeys[key]
 	if !known {
-		if j.proxyChainKeyByClient == nil || len(j.proxyChainKeyByClient) >= maxCacheEntries {
-			j.proxyChainKeyByClient = map[clientDestinationCacheKey]string{}
+		if j.chainKeys == nil || len(j.chainKeys) >= maxCacheEntries {
+			j.chainKeys = map[clientDestinationCacheKey]string{}
 		}
 		named := o
 		named.ClientIdentity = client
@@ -193,7 +193,7 @@ func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*Possible
 		if kind == clientsKey(j.Manifests, classifyClient(j.Manifests, plan.Destination, &o)) {
 			kind = ""
 		}
-		j.proxyChainKeyByClient[key] = kind
+		j.chainKeys[key] = kind
 	}
 	// An unknown client takes the default path.
 	if kind == "" {
@@ -203,11 +203,9 @@ func (j *Evaluator) PossibleProxyPaths(o ClientAndDestinationOptions) (*Possible
 	return j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName, client: kind}, o)
 }
 
-func (j *Evaluator) findPathsWithCache(
-	key proxyChainCacheKey, o ClientAndDestinationOptions,
-) (*PossibleProxyChains, error) {
+func (j *Evaluator) findPathsWithCache(key proxyChainCacheKey, o Options) (*Chains, error) {
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
-		o.SkipTargetNameCheck,
+		o.SkipNameCheck,
 		o.DefaultPodMode
 	key.clientsHaveSidecars, key.anonymous = o.ClientsHaveSidecars, o.Anonymous
 	if plan := j.possiblePathsCache[key]; plan != nil {
@@ -218,7 +216,7 @@ func (j *Evaluator) findPathsWithCache(
 		return nil, err
 	}
 	if j.possiblePathsCache == nil || len(j.possiblePathsCache) >= maxCacheEntries {
-		j.possiblePathsCache, j.rulesByProxy = map[proxyChainCacheKey]*PossibleProxyChains{}, nil
+		j.possiblePathsCache, j.rulesByProxy = map[proxyChainCacheKey]*Chains{}, nil
 	}
 	j.possiblePathsCache[key] = plan
 	return plan, nil
@@ -238,7 +236,7 @@ func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 		}
 		rules, err := istio.Compile(policies, p.Target.Target)
 		if err != nil {
-			return nil, j.Manifests.AddSourceLocationsToErrors(err)
+			return nil, j.Manifests.LocateErrors(err)
 		}
 		out = &ProxyRules{JWTRules: jwtsim.JWTRulesForTarget(j.Manifests, &p.Target)}
 		if out.AuthzFilterChain, err = rules.Chain(); err != nil {
@@ -260,7 +258,7 @@ func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
 // the same rules and can see the same request attributes.
 func (p *Proxy) authzConfigFingerprint() string {
 	t := &p.Target
-	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.PrecedingWaypointIdentity != "",
+	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "",
 		p.ReceivesPlaintext)
 	if w := t.Workload; w != nil {
 		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
@@ -268,9 +266,9 @@ func (p *Proxy) authzConfigFingerprint() string {
 	return key
 }
 
-// ResultOfDecidingProxy returns the result of the proxy that determines a
-// request's outcome, given the results of all proxies that the request passes
-// through. It returns the first of these that exists:
+// DecidingResult returns the result of the proxy that determines a request's
+// outcome, given the results of all proxies that the request passes through. It
+// returns the first of these that exists:
 //
 //   - a proxy that denies or rejects the request
 //   - a proxy that delegates the request to an extension provider
@@ -279,7 +277,7 @@ func (p *Proxy) authzConfigFingerprint() string {
 //   - the first proxy
 //
 // It returns nil if results is empty.
-func ResultOfDecidingProxy(results []ProxyResult) *ProxyResult {
+func DecidingResult(results []ProxyResult) *ProxyResult {
 	for _, qualifies := range []func(*ProxyResult) bool{
 		func(s *ProxyResult) bool { return !s.isAllowed() },
 		func(s *ProxyResult) bool { return s.Verdict.Custom != nil },
@@ -331,7 +329,7 @@ func (a *AuthzResultsByPath) OverallDecision() (AuthzDecision, *ProxyResult) {
 // a proxy denies it.
 func (a *AuthzResultsByPath) DecidingUnknowns() []*manifest.Unknown {
 	var out []*manifest.Unknown
-	for i, results := range a.ProxyResultsForEachPath {
+	for i, results := range a.Results {
 		for _, u := range a.Paths[i].Unknowns {
 			denied := slices.ContainsFunc(results[:min(u.After, len(results))],
 				func(r ProxyResult) bool { return !r.isAllowed() })
@@ -350,8 +348,8 @@ func (a *AuthzResultsByPath) DecidingUnknowns() []*manifest.Unknown {
 // unknown objects have no effect.
 func (a *AuthzResultsByPath) PolicyDecision() (AuthzDecision, *ProxyResult) {
 	out, by := AuthzDecision(""), (*ProxyResult)(nil)
-	for _, results := range a.ProxyResultsForEachPath {
-		one, d := Allow, ResultOfDecidingProxy(results)
+	for _, results := range a.Results {
+		one, d := Allow, DecidingResult(results)
 		if d != nil {
 			one = d.Decision()
 		}
@@ -372,9 +370,9 @@ func (a *AuthzResultsByPath) PolicyDecision() (AuthzDecision, *ProxyResult) {
 // sidecars".
 func (a *AuthzResultsByPath) DescribeOutcomes() string {
 	var parts []string
-	for i, results := range a.ProxyResultsForEachPath {
+	for i, results := range a.Results {
 		one := Allow
-		if d := ResultOfDecidingProxy(results); d != nil {
+		if d := DecidingResult(results); d != nil {
 			one = d.Decision()
 		}
 		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Paths[i].AppliesWhenText))

@@ -13,9 +13,9 @@ import (
 
 // A pathFinder holds the state of one call to [FindPossiblePaths].
 type pathFinder struct {
-	ClientAndDestinationOptions
+	Options
 	manifests     *manifest.Set
-	foundPaths    *PossibleProxyChains
+	foundPaths    *Chains
 	client        client
 	ignoreRoutes  bool
 	httpOnTCPPort bool    // the client sends HTTP to a port that is declared as TCP
@@ -30,19 +30,19 @@ type pathFinder struct {
 	port               uint16       // of backend
 	reachesBackend     bool         // no route has responded or left the mesh
 	subset             map[string]string
-	// warningThatWaypointWasGuessed is a pending note that the waypoint's name
-	// was guessed. It is added to the plan only if a later proxy checks the
-	// waypoint's identity.
-	warningThatWaypointWasGuessed string
+	// guessWarning is a pending note that the waypoint's name was guessed. It
+	// is added to the plan only if a later proxy checks the waypoint's
+	// identity.
+	guessWarning string
 }
 
 // FindPossiblePaths returns the paths that a request can take from the client
 // to the destination that o describes. If the destination is ambiguous or
 // unknown, the error lists the options or suggests a similar name.
-func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*PossibleProxyChains, error) {
+func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 	o.Anonymous = o.Anonymous && o.ClientIdentity == ""
 	f := &pathFinder{
-		ClientAndDestinationOptions: o, manifests: set, foundPaths: &PossibleProxyChains{DestinationPort: o.Port},
+		Options: o, manifests: set, foundPaths: &Chains{DestinationPort: o.Port},
 	}
 	var err error
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
@@ -67,7 +67,7 @@ func FindPossiblePaths(set *manifest.Set, o ClientAndDestinationOptions) (*Possi
 			return nil, err
 		}
 	}
-	f.foundPaths.VariesOnlyByDestinationPod = !f.foundPaths.uncertain
+	f.foundPaths.VariesOnlyByPod = !f.foundPaths.uncertain
 	if f.foundPaths.DestinationPort != o.Port {
 		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort,
 			manifest.ObjectName(f.foundPaths.Destination))
@@ -87,11 +87,11 @@ func (f *pathFinder) findPaths() error {
 		f.when("").findGatewayPaths()
 		return nil
 	}
-	for _, c := range classifyClient(f.manifests, destination, &f.ClientAndDestinationOptions) {
+	for _, c := range classifyClient(f.manifests, destination, &f.Options) {
 		g := f.assuming(c.condition)
 		g.client = c
 		if c.outsideMesh && c.condition == "" {
-			f.addNote("%s", c.waypointBypassReason)
+			f.addNote("%s", c.bypassReason)
 		}
 		if g.usesClientSidecar() {
 			g.addUnknowns(0, f.manifests.ClientUnknowns(c.workload, destination))
@@ -115,7 +115,7 @@ func (f *pathFinder) usesClientSidecar() bool {
 // describeFirstProxyKind returns the kind of the first proxy that the request
 // passes through, such as "waypoint", for use in a message. If there is no
 // proxy, it returns the generic word "proxy".
-func (p *PossibleProxyChains) describeFirstProxyKind() string {
+func (p *Chains) describeFirstProxyKind() string {
 	for _, w := range p.Paths {
 		if len(w.Proxies) > 0 {
 			return w.Proxies[0].Enforcer.String()
@@ -146,10 +146,10 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// addProxySequenceToResult completes w with the state of f and adds it to the
-// result. It configures each proxy with the mesh's extension providers, which
-// CUSTOM policies need.
-func (f *pathFinder) addProxySequenceToResult(w ProxySequence) {
+// addSequence completes w with the state of f and adds it to the result. It
+// configures each proxy with the mesh's extension providers, which CUSTOM
+// policies need.
+func (f *pathFinder) addSequence(w ProxySequence) {
 	g := f.when(w.AppliesWhenText)
 	w.Proxies = slices.Clone(w.Proxies)
 	for i := range w.Proxies {
@@ -191,16 +191,16 @@ func (f *pathFinder) findGatewayPaths() {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
 		}) {
 			f.foundPaths.uncertain = true
-			f.addProxySequenceToResult(ProxySequence{
+			f.addSequence(ProxySequence{
 				AppliesWhenText: "the Gateway is a waypoint", Proxies: []Proxy{p},
 			})
-			f.addProxySequenceToResult(ProxySequence{
+			f.addSequence(ProxySequence{
 				AppliesWhenText: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
 			})
 			return
 		}
 	}
-	f.addProxySequenceToResult(ProxySequence{Proxies: []Proxy{p}})
+	f.addSequence(ProxySequence{Proxies: []Proxy{p}})
 }
 
 // gatewayTarget returns a description of the Gateway o as input to the policy
@@ -250,11 +250,11 @@ func (f *pathFinder) findWaypointPaths() error {
 	switch {
 	case err != nil:
 		return err
-	case first != nil && f.client.waypointBypassReason == "":
+	case first != nil && f.client.bypassReason == "":
 		f.routeInMesh([]Proxy{*first})
 		return nil
 	case first != nil && !f.client.outsideMesh:
-		f.addNote("%s", f.client.waypointBypassReason)
+		f.addNote("%s", f.client.bypassReason)
 	}
 	f.addDirectPaths()
 	return nil
@@ -270,11 +270,11 @@ func (f *pathFinder) addDirectPaths() {
 }
 
 func (f *pathFinder) findHeadlessPaths(s *istio.Service) {
-	if s.Waypoint != nil || f.manifests.HasPolicyTargetingObject(s.Object) {
+	if s.Waypoint != nil || f.manifests.IsTargeted(s.Object) {
 		f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the Service do not "+
 			"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
 	}
-	if f.client.waypointBypassReason != "" || f.client.isGateway {
+	if f.client.bypassReason != "" || f.client.isGateway {
 		f.addDirectPaths()
 		return
 	}
@@ -292,7 +292,7 @@ func (f *pathFinder) findHeadlessPaths(s *istio.Service) {
 // such doubt. Waypoints are often created and enrolled with istioctl.
 func (f *pathFinder) doubtfulWaypoint(s *istio.Service) (waypoint, with, without string) {
 	switch {
-	case s == nil || f.Waypoint != "" || f.client.waypointBypassReason != "":
+	case s == nil || f.Waypoint != "" || f.client.bypassReason != "":
 	case s.Waypoint != nil:
 		if len(s.Selector) > 0 && len(f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)) > 0 &&
 			f.mayBeMissing(*s.Waypoint) {
@@ -300,7 +300,7 @@ func (f *pathFinder) doubtfulWaypoint(s *istio.Service) (waypoint, with, without
 			return name, "the Gateway " + name + " exists", "the Gateway " + name + " does not exist"
 		}
 	case f.manifests.MayBeLabeled(s.Namespace) && f.DefaultPodMode != istio.HasSidecar:
-		if f.manifests.HasPolicyTargetingObject(s.Object) {
+		if f.manifests.IsTargeted(s.Object) {
 			waypoint = s.Namespace + "/waypoint"
 		}
 		for i := range f.manifests.Mesh.Gateways {
@@ -327,11 +327,10 @@ func (f *pathFinder) mayBeMissing(waypoint istio.Object) bool {
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
-	forAll := f.hasGatewayClassPolicy()
-	named := f.manifests.HasPolicyTargetingObject(o) ||
-		f.manifests.HasAuthentication(&manifest.Target{
-			Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace(), Objects: []istio.Object{o}},
-		})
+	forAll := f.hasClassPolicy()
+	named := f.manifests.IsTargeted(o) || f.manifests.HasAuthentication(&manifest.Target{
+		Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace(), Objects: []istio.Object{o}},
+	})
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
@@ -365,7 +364,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 			"does not show "+
 			"whether it has one", manifest.ObjectName(o))
 	case t.Gateway.Name == "":
-		f.warningThatWaypointWasGuessed = fmt.Sprintf(
+		f.guessWarning = fmt.Sprintf(
 			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
 				"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
@@ -379,10 +378,10 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	}, nil
 }
 
-// hasGatewayClassPolicy reports whether a policy targets the waypoint
-// GatewayClass, and therefore all waypoints.
-func (f *pathFinder) hasGatewayClassPolicy() bool {
-	return f.manifests.HasPolicyTargetingObject(istio.Object{
+// hasClassPolicy reports whether a policy targets the waypoint GatewayClass,
+// and therefore all waypoints.
+func (f *pathFinder) hasClassPolicy() bool {
+	return f.manifests.IsTargeted(istio.Object{
 		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.manifests.RootNamespace(), Name: istio.WaypointClass,
 	})
 }

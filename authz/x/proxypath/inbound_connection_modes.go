@@ -48,7 +48,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	sidecar := p.Enforcer == istio.BySidecar
 	var all []inboundConnectionMode
 	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
-		p.PrecedingWaypointIdentity == "" {
+		p.WaypointIdentity == "" {
 		if p.Port != 0 {
 			f.addNote("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)
@@ -60,7 +60,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	}
 	// A waypoint always uses mutual TLS, but a client without an identity cannot
 	// use a waypoint to get past that requirement.
-	behindWaypoint := p.PrecedingWaypointIdentity != ""
+	behindWaypoint := p.WaypointIdentity != ""
 	if behindWaypoint && (!f.Anonymous || len(f.rules) > 0) {
 		return []inboundConnectionMode{{}}
 	}
@@ -96,7 +96,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 // mayRejectClient reports whether the client has no identity and some of the
 // destination's pods may require mutual TLS.
 func (f *pathFinder) mayRejectClient() bool {
-	return f.Anonymous && slices.ContainsFunc(f.servicePods(), func(c possibleDestinationPods) bool {
+	return f.Anonymous && slices.ContainsFunc(f.servicePods(), func(c candidatePods) bool {
 		return slices.ContainsFunc(f.possibleDataplaneModes(&c, true), func(mode istio.Mode) bool {
 			p, _ := f.findInboundProxyOfPods(&c, mode, nil)
 			return p.Target.Workload != nil && p.Enforcer != istio.ByGateway &&
@@ -127,7 +127,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	case !f.client.hasSidecar || w.Name == "":
 		// For pods that are not in the input, the user usually means calls to
 		// their Service.
-		if p.Enforcer == istio.BySidecar && !f.SkipTargetNameCheck &&
+		if p.Enforcer == istio.BySidecar && !f.SkipNameCheck &&
 			len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
 			f.addNote("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
 				"plaintext, which has no identity")

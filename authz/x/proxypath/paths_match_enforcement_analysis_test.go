@@ -37,9 +37,9 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 				if w.Mode == istio.ModeUnknown || w.Gateway || set.MayBeLabeled(w.Namespace) {
 					continue
 				}
-				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
-					TargetOptions:       manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
-					SkipTargetNameCheck: true,
+				plan, err := FindPossiblePaths(set, Options{
+					TargetOptions: manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
+					SkipNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)
@@ -64,9 +64,9 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) {
 					continue
 				}
-				plan, err := FindPossiblePaths(set, ClientAndDestinationOptions{
-					TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
-					SkipTargetNameCheck: true,
+				plan, err := FindPossiblePaths(set, Options{
+					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
+					SkipNameCheck: true,
 				})
 				if err != nil {
 					t.Fatal(err)

@@ -11,19 +11,17 @@ import (
 // in the input.
 const wildcardResourceName = "*"
 
-// FindTargetsAlwaysCoveredByPolicy returns representative proxies that a policy
-// applies to, whatever else the mesh contains. Use the result to compare the
-// scope of policies: a second policy that applies to all returned proxies
-// applies wherever the first one does.
+// CoveredTargets returns representative proxies that a policy applies to,
+// whatever else the mesh contains. Use the result to compare the scope of
+// policies: a second policy that applies to all returned proxies applies
+// wherever the first one does.
 //
 // namespace and spec describe an AuthorizationPolicy or a
 // RequestAuthentication. If it has targetRefs, the result has each referenced
 // object, together with that object's waypoint. Otherwise the result is one pod
 // with exactly the labels in the selector.
-func FindTargetsAlwaysCoveredByPolicy(
-	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec,
-) []manifest.Target {
-	f := &pathFinder{manifests: set, foundPaths: &PossibleProxyChains{}}
+func CoveredTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
+	f := &pathFinder{manifests: set, foundPaths: &Chains{}}
 	refs := manifest.TargetRefsInNamespace(namespace, spec)
 	if len(refs) == 0 {
 		return f.newDummyPodMatchingSelector(namespace, spec)
@@ -58,15 +56,13 @@ func FindTargetsAlwaysCoveredByPolicy(
 }
 
 // newDummyPodMatchingSelector returns one dummy pod that has exactly the labels
-// in the policy's selector. It implements [FindTargetsAlwaysCoveredByPolicy]
-// for a policy without targetRefs.
+// in the policy's selector. It implements [CoveredTargets] for a policy without
+// targetRefs.
 //
 // The pod is in ambient mode if ztunnel would enforce the policy, and has a
 // sidecar otherwise. One pod is enough, because sidecars enforce every policy
 // that ztunnel does.
-func (f *pathFinder) newDummyPodMatchingSelector(
-	namespace string, spec manifest.PolicyAttachmentSpec,
-) []manifest.Target {
+func (f *pathFinder) newDummyPodMatchingSelector(namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.manifests.RootNamespace() {
 		w.Namespace = wildcardResourceName // the policy is mesh-wide
@@ -84,17 +80,17 @@ func (f *pathFinder) newDummyPodMatchingSelector(
 // its namespace and spec. If the manifests in set are not sufficient to rule
 // out an overlap, PoliciesMayOverlap returns true.
 func PoliciesMayOverlap(
-	set *manifest.Set, namespace string, spec manifest.PolicyAttachmentSpec, otherNamespace string,
-	other manifest.PolicyAttachmentSpec,
+	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,
+	other manifest.AttachmentSpec,
 ) bool {
-	names := func(by []manifest.Target, namespace string, spec manifest.PolicyAttachmentSpec) bool {
+	names := func(by []manifest.Target, namespace string, spec manifest.AttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
 			return t.IsTargetedBy(namespace, spec) ||
-				gatewayPolicyMayApplyToService(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
+				gatewayMayServe(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
 		})
 	}
-	if names(FindTargetsAlwaysCoveredByPolicy(set, namespace, spec), otherNamespace, other) ||
-		names(FindTargetsAlwaysCoveredByPolicy(set, otherNamespace, other), namespace, spec) {
+	if names(CoveredTargets(set, namespace, spec), otherNamespace, other) ||
+		names(CoveredTargets(set, otherNamespace, other), namespace, spec) {
 		return true
 	}
 	root := set.RootNamespace()
@@ -104,10 +100,10 @@ func PoliciesMayOverlap(
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }
 
-// gatewayPolicyMayApplyToService reports whether a policy with the targetRefs
-// refs might apply to the Service t through its waypoint. It returns true if
-// refs names any Gateway and the manifests do not show which waypoint t uses.
-func gatewayPolicyMayApplyToService(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
+// gatewayMayServe reports whether a policy with the targetRefs refs might apply
+// to the Service t through its waypoint. It returns true if refs names any
+// Gateway and the manifests do not show which waypoint t uses.
+func gatewayMayServe(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
 	if len(t.Objects) == 0 || t.Gateway.Name != "" {
 		return false
 	}

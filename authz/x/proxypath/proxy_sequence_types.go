@@ -1,7 +1,7 @@
 // Package proxypath determines which proxies a request passes through between
 // its client and a service, and which policies each of them enforces.
 //
-//	plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{
+//	plan, err := proxypath.FindPossiblePaths(set, proxypath.Options{
 //		TargetOptions: manifest.TargetOptions{TargetName: "Service/shop/cart"},
 //		Client: "cluster.local/ns/web/sa/front",
 //	})
@@ -37,9 +37,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// ClientAndDestinationOptions describes the client and the destination of a
-// request.
-type ClientAndDestinationOptions struct {
+// Options describes the client and the destination of a request.
+type Options struct {
 	// TargetOptions selects the destination. Here its TargetName field may also
 	// name a workload, as Deployment/<namespace>/<name> or
 	// Pod/<namespace>/<label>=<value>,... with one or more labels.
@@ -60,15 +59,15 @@ type ClientAndDestinationOptions struct {
 	// ClientsHaveSidecars makes a client that is not in the input one with a
 	// sidecar, instead of one in ambient mode.
 	ClientsHaveSidecars bool
-	// SkipTargetNameCheck indicates that TargetName cannot be misspelled, for
-	// example because it was taken from a log. The destination then does not
-	// need to be in the input.
-	SkipTargetNameCheck bool
+	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
+	// because it was taken from a log. The destination then does not need to be
+	// in the input.
+	SkipNameCheck bool
 }
 
-// A PossibleProxyChains lists the sequences of proxies that a request may pass
-// through to reach its destination.
-type PossibleProxyChains struct {
+// A Chains lists the sequences of proxies that a request may pass through to
+// reach its destination.
+type Chains struct {
 	// Destination is the object that the client calls: a Service, ServiceEntry,
 	// Gateway or Workload.
 	Destination istio.Object
@@ -79,13 +78,11 @@ type PossibleProxyChains struct {
 	// specified TCP.
 	IsPlainTCP bool
 	// Paths has one element, unless the input leaves something unspecified or
-	// the destination's pods differ. It disregards routes; see
-	// [PossibleProxyChains.For].
+	// the destination's pods differ. It disregards routes; see [Chains.For].
 	Paths []ProxySequence
-	// VariesOnlyByDestinationPod is true if the input leaves nothing
-	// unspecified, so that the path of a request depends only on which pod
-	// receives it.
-	VariesOnlyByDestinationPod bool
+	// VariesOnlyByPod is true if the input leaves nothing unspecified, so that
+	// the path of a request depends only on which pod receives it.
+	VariesOnlyByPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
 	// AssumptionNotes describes the assumptions that were made to find the
@@ -100,7 +97,7 @@ type PossibleProxyChains struct {
 
 // RejectsPlaintext reports whether a proxy on some path closes the connection
 // because it lacks mutual TLS.
-func (p *PossibleProxyChains) RejectsPlaintext() bool {
+func (p *Chains) RejectsPlaintext() bool {
 	return slices.ContainsFunc(p.Paths, func(w ProxySequence) bool {
 		return slices.ContainsFunc(w.Proxies, func(p Proxy) bool { return p.RejectionReason != "" })
 	})
@@ -141,10 +138,10 @@ type Proxy struct {
 	GatewayOrWorkload istio.Object
 	// Target is the target for which the proxy's rules are compiled.
 	Target manifest.Target
-	// PrecedingWaypointIdentity is the identity of the preceding waypoint,
-	// which the proxy sees instead of the client's. It is empty if the proxy
-	// sees the client.
-	PrecedingWaypointIdentity string
+	// WaypointIdentity is the identity of the preceding waypoint, which the
+	// proxy sees instead of the client's. It is empty if the proxy sees the
+	// client.
+	WaypointIdentity string
 	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
 	// ReceivesPlaintext is true if the connection is plaintext and so has no
@@ -171,8 +168,8 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	if p.ReceivesPlaintext {
 		q.ClientIdentity = ""
 	}
-	if p.PrecedingWaypointIdentity != "" {
-		q.ClientIdentity, q.SourceIP = p.PrecedingWaypointIdentity, netip.Addr{}
+	if p.WaypointIdentity != "" {
+		q.ClientIdentity, q.SourceIP = p.WaypointIdentity, netip.Addr{}
 	}
 	for _, rule := range p.PrecedingRules {
 		q = rule.Apply(q)

@@ -45,7 +45,7 @@ func (b *branch) appendPaths(out []ProxySequence, q *query.Query) []ProxySequenc
 
 // For returns the paths that the request q takes once routes are applied. If q
 // is nil, the result has the paths of all requests.
-func (p *PossibleProxyChains) For(q *query.Query) *PossibleProxyChains {
+func (p *Chains) For(q *query.Query) *Chains {
 	if p.routed == nil {
 		return p
 	}
@@ -150,10 +150,10 @@ func (f *pathFinder) routeInMesh(before []Proxy) {
 	f.addFork(table, table.Select, func(g *pathFinder, rule *mesh.Rule) {
 		switch {
 		case rule == nil:
-			g.addProxySequenceToResult(ProxySequence{Proxies: before, Routing: "no rule of " + table[0].Route.String() +
+			g.addSequence(ProxySequence{Proxies: before, Routing: "no rule of " + table[0].Route.String() +
 				" matches, so the client gets status 404 and no pod receives the request"})
 		case len(rule.Backends) == 0:
-			g.addProxySequenceToResult(ProxySequence{Proxies: before, Routing: rule.Route.String() +
+			g.addSequence(ProxySequence{Proxies: before, Routing: rule.Route.String() +
 				" responds by itself, so no pod receives the request"})
 		default:
 			for _, to := range rule.Backends {
@@ -173,7 +173,7 @@ func (f *pathFinder) addBackend(before []Proxy, rule *mesh.Rule, to mesh.Backend
 		g.routing = rule.Route.String() + " sends the request to " + to.Host
 	}
 	if !inMesh {
-		g.addProxySequenceToResult(ProxySequence{Proxies: before})
+		g.addSequence(ProxySequence{Proxies: before})
 		return
 	}
 	if s := f.manifests.Service(service); s != nil && s.Headless && service != f.foundPaths.Destination {

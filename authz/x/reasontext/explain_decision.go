@@ -23,12 +23,12 @@ func Explain(w authz.Why) string {
 	p := &w.Policy
 	switch {
 	case p.Matched && p.Reasons != nil:
-		return fmt.Sprintf("%s policy %s matched: %s", action, formatRuleNameForExplanation(p), describeMatch(p.Reasons))
+		return fmt.Sprintf("%s policy %s matched: %s", action, explainedRuleName(p), describeMatch(p.Reasons))
 	case p.Matched && w.Spent == 0:
 		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action,
-			formatRuleNameForExplanation(p))
+			explainedRuleName(p))
 	case p.Matched:
-		return fmt.Sprintf("%s policy %s matches every request", action, formatRuleNameForExplanation(p))
+		return fmt.Sprintf("%s policy %s matches every request", action, explainedRuleName(p))
 	case w.Policies == 0:
 		return fmt.Sprintf("no %s policy matched: no policy has a rule that can match", action)
 	case p.Reasons == nil:
@@ -39,16 +39,16 @@ func Explain(w authz.Why) string {
 		return fmt.Sprintf("no ALLOW policy matched: %s/%s has no rules, so it allows nothing",
 			p.Source.Namespace, p.Source.Name)
 	case neverMatches(p.Reasons):
-		return fmt.Sprintf("no %s policy matched: %s can never match", action, formatRuleNameForExplanation(p))
+		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
 	case w.Policies == 1:
-		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, formatRuleNameForExplanation(p),
+		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p),
 			describeMismatch(p.Reasons))
 	case w.Looked < w.Policies:
 		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action,
-			formatRuleCount(w.Policies), w.Looked, formatRuleNameForExplanation(p), describeMismatch(p.Reasons))
+			formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), describeMismatch(p.Reasons))
 	}
 	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies),
-		formatRuleNameForExplanation(p), describeMismatch(p.Reasons))
+		explainedRuleName(p), describeMismatch(p.Reasons))
 }
 
 // neverMatches reports whether reasons explain a rule that no request can ever
@@ -58,21 +58,21 @@ func neverMatches(reasons []authz.Reason) bool {
 	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }
 
-// PolicyRuleDisplayName returns the name of the rule s as users write it, such
-// as "shop/read rules[0]". If s is zero because istiod did not generate the
-// rule, it returns name unchanged.
-func PolicyRuleDisplayName(name string, s authz.Source) string {
+// RuleName returns the name of the rule s as users write it, such as "shop/read
+// rules[0]". If s is zero because istiod did not generate the rule, it returns
+// name unchanged.
+func RuleName(name string, s authz.Source) string {
 	if s.IsZero() {
 		return name
 	}
 	return fmt.Sprintf("%s/%s rules[%d]", s.Namespace, s.Name, s.Rule)
 }
 
-func formatRuleNameForExplanation(p *authz.PolicyExplanation) string {
+func explainedRuleName(p *authz.PolicyExplanation) string {
 	if p.Policy == "" { // see authz.CompileOrdered
 		return "(unnamed)"
 	}
-	return PolicyRuleDisplayName(p.Policy, p.Source)
+	return RuleName(p.Policy, p.Source)
 }
 
 func formatRuleCount(n int) string {
@@ -87,7 +87,7 @@ func describeMatch(reasons []authz.Reason) string {
 	parts := make([]string, 0, len(reasons))
 	for i := range reasons {
 		r := &reasons[i]
-		name, got, wanted := describeAttributeGotAndWant(r)
+		name, got, wanted := gotAndWant(r)
 		switch {
 		case got == UnknownAttributeValueText:
 			parts = append(parts, name+" is "+got+" and could be "+wanted)
@@ -115,7 +115,7 @@ func describeMismatch(reasons []authz.Reason) string {
 				describeMismatch(least)+" (the rule's other from and to entries did not match either)")
 			continue
 		}
-		name, got, wanted := describeAttributeGotAndWant(r)
+		name, got, wanted := gotAndWant(r)
 		parts = append(parts, name+" is "+got+", expected "+wanted)
 	}
 	return joinReasons(parts)
@@ -131,10 +131,9 @@ func joinReasons(parts []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// describeAttributeGotAndWant returns the attribute name, actual value and
-// expected value of r in policy terms. The values of sensitive headers are
-// redacted.
-func describeAttributeGotAndWant(r *authz.Reason) (name, got, wanted string) {
+// gotAndWant returns the attribute name, actual value and expected value of r
+// in policy terms. The values of sensitive headers are redacted.
+func gotAndWant(r *authz.Reason) (name, got, wanted string) {
 	name = AttributeName(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {
 		if r.Got == "absent" {

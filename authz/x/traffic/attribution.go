@@ -95,7 +95,7 @@ func (a *Attribution) Serves(waypoint string, service istio.Object) bool {
 
 // IsPodAddress reports whether e is a call to a pod's address through a waypoint.
 func (a *Attribution) IsPodAddress(e *LogEntry) bool {
-	if e.loggedByDestinationProxy || e.ServiceHost != "" || e.destinationWorkload.Name == "" {
+	if e.atDestination || e.ServiceHost != "" || e.destinationWorkload.Name == "" {
 		return false
 	}
 	// A waypoint for Services has no such calls, so the Service's label is missing.

@@ -68,7 +68,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 // parsing. Using it does not affect r's statistics.
 func (r *LogReader) cloneWithSeparateStats() *LogReader {
 	names := *r.jsonFieldMapper
-	names.displayNameByJSONKey = map[string]string{}
+	names.displayNames = map[string]string{}
 	return &LogReader{textLogFormats: r.textLogFormats, jsonFieldMapper: &names, servicesByIP: map[netip.Addr]string{}}
 }
 
@@ -110,7 +110,7 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		case t.readRow(row, onEntry) > 0:
 		case slices.Equal(row, t.columnNames): // A header row is not a line of the log.
 		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
-			isProxyLogLine(row[sortCSVColumnsByValueLength(row)[0]]):
+			isProxyLogLine(row[sortColumns(row)[0]]):
 			t.logReader.countProxyLogLine()
 		default:
 			t.logReader.countUnparsedLine(whole)
@@ -118,12 +118,12 @@ func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 	}
 }
 
-// readLogLineFromCSVCells handles a CSV row that has a complete access log line
-// in one of its cells. It tries to parse the cells, longest first, and stops at
-// the first one that succeeds. It calls onEntry for each request logged in that
-// cell and returns their number.
-func (r *LogReader) readLogLineFromCSVCells(row []string, depth int, onEntry func(*LogEntry)) int {
-	for _, i := range sortCSVColumnsByValueLength(row) {
+// readCSVLine handles a CSV row that has a complete access log line in one of
+// its cells. It tries to parse the cells, longest first, and stops at the first
+// one that succeeds. It calls onEntry for each request logged in that cell and
+// returns their number.
+func (r *LogReader) readCSVLine(row []string, depth int, onEntry func(*LogEntry)) int {
+	for _, i := range sortColumns(row) {
 		if strings.ContainsAny(row[i], " {/") {
 			if n := r.readEntries(row[i], depth, onEntry); n > 0 {
 				return n
@@ -144,7 +144,7 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 			row[i] = text
 		}
 	}
-	if n := t.logReader.readLogLineFromCSVCells(row, 0, onEntry); n > 0 {
+	if n := t.logReader.readCSVLine(row, 0, onEntry); n > 0 {
 		return n
 	}
 	if t.columnNames == nil {
@@ -156,7 +156,7 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 	object := map[string]any{}
 	for i, value := range row {
 		if i < len(t.columnNames) {
-			setMapValueAtKeyPath(object, splitColumnName(t.columnNames[i]), value)
+			setAtPath(object, splitColumnName(t.columnNames[i]), value)
 		}
 	}
 	return t.logReader.readJSONValue(object, 0, onEntry)
@@ -183,8 +183,8 @@ func splitColumnName(column string) []string {
 	return strings.Split(strings.TrimSuffix(strings.ReplaceAll(column, `"`, ""), ".keyword"), ".")
 }
 
-// setMapValueAtKeyPath stores value in object under the nested keys in path.
-func setMapValueAtKeyPath(object map[string]any, path []string, value string) {
+// setAtPath stores value in object under the nested keys in path.
+func setAtPath(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)
 		if !ok {
@@ -196,9 +196,9 @@ func setMapValueAtKeyPath(object map[string]any, path []string, value string) {
 	object[path[0]] = value
 }
 
-// sortCSVColumnsByValueLength returns the indexes of row, ordered from the
-// longest string to the shortest.
-func sortCSVColumnsByValueLength(row []string) []int {
+// sortColumns returns the indexes of row, ordered from the longest string to
+// the shortest.
+func sortColumns(row []string) []int {
 	out := make([]int, len(row))
 	for i := range out {
 		out[i] = i

@@ -52,7 +52,7 @@ func (r *LogReader) readJSONValue(v any, depth int, onEntry func(*LogEntry)) (n 
 		if isOutputOfObserveCommand(v) {
 			return r.parseLineFromObserveCommand(v, onEntry)
 		}
-		if fields := findZtunnelLogEntryInJSON(v, 0); fields != nil {
+		if fields := findZtunnelEntry(v, 0); fields != nil {
 			return r.readZtunnelConnection(fields, onEntry)
 		}
 		// Prefer the raw line, because Splunk mixes the extracted fields with
@@ -106,8 +106,7 @@ func (r *LogReader) readNestedObject(v map[string]any, depth int, onEntry func(*
 			continue
 		}
 		var e LogEntry
-		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok &&
-			e.AttributesPresentInLog&(Method|Path) == Method|Path {
+		if ok, _ := r.jsonFieldMapper.parseObject(inner, &e); ok && e.Logged&(Method|Path) == Method|Path {
 			return r.emitEntry(&e, onEntry)
 		}
 		if n := r.readNestedObject(inner, depth+1, onEntry); n > 0 {
@@ -161,7 +160,7 @@ func (r *LogReader) readListElement(v any, depth int, onEntry func(*LogEntry)) i
 		return r.readEntries(line, depth, onEntry)
 	}
 	if row := stringElements(v); len(row) > 0 {
-		return r.readLogLineFromCSVCells(row, depth, onEntry)
+		return r.readCSVLine(row, depth, onEntry)
 	}
 	return r.readJSONValue(v, depth, onEntry)
 }
@@ -190,7 +189,7 @@ func (r *LogReader) countUnparsedElement(v any) {
 	}
 	line, isText := v.(string)
 	if row := stringElements(v); len(row) > 0 {
-		line, isText = row[sortCSVColumnsByValueLength(row)[0]], true
+		line, isText = row[sortColumns(row)[0]], true
 	}
 	if isText {
 		r.countSkippedLine(line)

@@ -76,9 +76,9 @@ func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy
 	if s.Mesh == nil || len(s.Mesh.Policies) == 0 {
 		return nil
 	}
-	plan, err := proxypath.FindPossiblePaths(s.Mesh, proxypath.ClientAndDestinationOptions{
-		TargetOptions:       manifest.TargetOptions{TargetName: p.ProtectedResourceName},
-		SkipTargetNameCheck: true,
+	plan, err := proxypath.FindPossiblePaths(s.Mesh, proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: p.ProtectedResourceName},
+		SkipNameCheck: true,
 	})
 	if err != nil {
 		return nil // the caller's comparison reports the destination

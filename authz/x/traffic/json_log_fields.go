@@ -72,15 +72,15 @@ type jsonKeyMapping struct {
 // request attributes, such as the method or the path. It also records the keys
 // that it has used, so that they can be shown to the user.
 type jsonFieldMapper struct {
-	fieldsByName         map[string]jsonKeyMapping // by normalized key
-	displayNameByJSONKey map[string]string         // key in the log to field name, for display
-	// longestValueInLastObject is the longest string value in the most recently
-	// parsed object.
-	longestValueInLastObject string
+	fieldsByName map[string]jsonKeyMapping // by normalized key
+	displayNames map[string]string         // key in the log to field name, for display
+	// longestValue is the longest string value in the most recently parsed
+	// object.
+	longestValue string
 }
 
 func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
-	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, displayNameByJSONKey: map[string]string{}}
+	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, displayNames: map[string]string{}}
 	for field, all := range jsonFieldNames {
 		for rank, name := range all {
 			n.fieldsByName[name] = jsonKeyMapping{field, rank + 1}
@@ -109,7 +109,7 @@ func normalizeKey(s string) string {
 	}, s)
 }
 
-type candidateKeyForLogField struct {
+type candidateKey struct {
 	keyPreferenceRank int
 	name              string
 	value             string
@@ -124,9 +124,9 @@ type candidateKeyForLogField struct {
 // line, which the caller should parse. The text is "" if there is no such
 // string.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
-	all := map[logField]candidateKeyForLogField{}
-	n.longestValueInLastObject = ""
-	n.collectFieldCandidates(object, "", "", all, &text, 0)
+	all := map[logField]candidateKey{}
+	n.longestValue = ""
+	n.collectCandidates(object, "", "", all, &text, 0)
 	if _, has := all[fieldMethod]; !has && text != "" {
 		return false, text
 	}
@@ -135,8 +135,8 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
 		(!hasPath || !hasMethod && path.keyPreferenceRank > 0 &&
-			httpRequestLinePattern.MatchString(n.longestValueInLastObject)) {
-		return false, n.longestValueInLastObject // the line can be under any key
+			httpRequestLinePattern.MatchString(n.longestValue)) {
+		return false, n.longestValue // the line can be under any key
 	}
 	if host := all[fieldHost]; host.keyPreferenceRank > 0 &&
 		normalizeKey(strings.TrimPrefix(host.name, host.parentObjectPath)) == "host" &&
@@ -147,16 +147,16 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	for f := fieldMethod; f <= fieldResponseCodeDetails; f++ {
 		if v, has := all[f]; has {
 			e.setField(f, v.value)
-			if _, known := n.displayNameByJSONKey[v.name]; !known && len(n.displayNameByJSONKey) < 100 {
-				n.displayNameByJSONKey[v.name] = fieldFlagName(f)
+			if _, known := n.displayNames[v.name]; !known && len(n.displayNames) < 100 {
+				n.displayNames[v.name] = fieldFlagName(f)
 			}
 		}
 	}
-	return e.fillDerivedFieldsAndValidate(), ""
+	return e.finish(), ""
 }
 
-func (n *jsonFieldMapper) collectFieldCandidates(
-	object map[string]any, plain, full string, into map[logField]candidateKeyForLogField, text *string, depth int,
+func (n *jsonFieldMapper) collectCandidates(
+	object map[string]any, plain, full string, into map[logField]candidateKey, text *string, depth int,
 ) {
 	for name, value := range object {
 		key, whole := plain+normalizeKey(name), full+name
@@ -169,13 +169,13 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 				continue
 			}
 			if slices.Contains(collectorWrapperKeys, key) {
-				n.collectFieldCandidates(v, "", whole+".", into, text, depth+1)
+				n.collectCandidates(v, "", whole+".", into, text, depth+1)
 			}
-			n.collectFieldCandidates(v, key, whole+".", into, text, depth+1)
+			n.collectCandidates(v, key, whole+".", into, text, depth+1)
 		case string:
 			n.addFieldCandidate(key, full, whole, v, into)
-			if len(v) > len(n.longestValueInLastObject) {
-				n.longestValueInLastObject = v
+			if len(v) > len(n.longestValue) {
+				n.longestValue = v
 			}
 			if slices.Contains(embeddedLogLineKeys, key) && len(v) > len(*text) {
 				*text = v
@@ -188,9 +188,7 @@ func (n *jsonFieldMapper) collectFieldCandidates(
 	}
 }
 
-func (n *jsonFieldMapper) addFieldCandidate(
-	key, within, name, value string, into map[logField]candidateKeyForLogField,
-) {
+func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]candidateKey) {
 	p, ok := n.fieldsByName[key]
 	if !ok {
 		return
@@ -215,7 +213,7 @@ func (n *jsonFieldMapper) addFieldCandidate(
 	}
 	if had, ok := into[p.targetField]; !ok || p.keyPreferenceRank < had.keyPreferenceRank ||
 		p.keyPreferenceRank == had.keyPreferenceRank && name < had.name {
-		into[p.targetField] = candidateKeyForLogField{p.keyPreferenceRank, name, value, within}
+		into[p.targetField] = candidateKey{p.keyPreferenceRank, name, value, within}
 	}
 }
 

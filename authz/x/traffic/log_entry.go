@@ -10,10 +10,10 @@
 // by kubectl logs --timestamps and --prefix.
 //
 // A log contains only some of the attributes that policies use.
-// [LogEntry.AttributesPresentInLog] lists them, and the other attributes are
-// never guessed. [Replayer] reports a request as allowed or denied only if that
-// is the decision for any value of the missing attributes. Otherwise the
-// decision is [Unknown].
+// [LogEntry.Logged] lists them, and the other attributes are never guessed.
+// [Replayer] reports a request as allowed or denied only if that is the
+// decision for any value of the missing attributes. Otherwise the decision is
+// [Unknown].
 //
 // Logs contain client-controlled strings, so these are quoted whenever they are
 // printed.
@@ -32,13 +32,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A RequestAttributeBitSet is a bit set of request attributes that policies can
-// match on.
-type RequestAttributeBitSet uint16
+// A AttributeSet is a bit set of request attributes that policies can match on.
+type AttributeSet uint16
 
 // The request attributes that a log may contain.
 const (
-	Method RequestAttributeBitSet = 1 << iota
+	Method AttributeSet = 1 << iota
 	Path
 	Host
 	Identity
@@ -51,14 +50,14 @@ const (
 	attributeNeverLogged // tokens, other headers and metadata
 )
 
-// fieldDisplayNames holds the user-facing name of each RequestAttributeBitSet
-// bit, in bit order.
+// fieldDisplayNames holds the user-facing name of each AttributeSet bit, in bit
+// order.
 var fieldDisplayNames = []string{
 	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
 	"SNI", "user agent", "tokens or other headers",
 }
 
-func (f RequestAttributeBitSet) String() string {
+func (f AttributeSet) String() string {
 	var out []string
 	for i, name := range fieldDisplayNames {
 		if f&(1<<i) != 0 {
@@ -71,9 +70,9 @@ func (f RequestAttributeBitSet) String() string {
 // A LogEntry is one logged request or, if TCP is set, one logged connection.
 type LogEntry struct {
 	query.Query
-	// AttributesPresentInLog is the set of attributes that the log contains.
-	// The other fields of Query are meaningless.
-	AttributesPresentInLog RequestAttributeBitSet
+	// Logged is the set of attributes that the log contains. The other fields
+	// of Query are meaningless.
+	Logged AttributeSet
 	// ServiceHost is the host name of the destination, taken from the cluster
 	// or route name. It is empty if the log does not identify the destination.
 	ServiceHost string
@@ -95,13 +94,13 @@ type LogEntry struct {
 	// that a route chose.
 	sourceWorkload, waypoint string
 	mayBeRouted              bool
-	// serviceHostIsFromWaypointRoute is true if ServiceHost was taken from a
-	// waypoint's route, which may have sent the request to a different Service
-	// than the one that was called.
-	serviceHostIsFromWaypointRoute bool
-	// loggedByDestinationProxy is true if the entry was logged by the
-	// destination's sidecar or ztunnel.
-	loggedByDestinationProxy bool
+	// hostFromRoute is true if ServiceHost was taken from a waypoint's route,
+	// which may have sent the request to a different Service than the one that
+	// was called.
+	hostFromRoute bool
+	// atDestination is true if the entry was logged by the destination's
+	// sidecar or ztunnel.
+	atDestination bool
 	// loggedByClientProxy is true if the entry was logged by the client's
 	// sidecar or by a gateway. identityNotLogged is true if the log format has
 	// an identity field that is empty for this reason: a sidecar applies its
@@ -143,10 +142,10 @@ func (e *LogEntry) setField(f logField, value string) {
 	}
 	switch f {
 	case fieldMethod:
-		e.AttributesPresentInLog |= Method
+		e.Logged |= Method
 		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
 	case fieldPath:
-		e.AttributesPresentInLog |= Path
+		e.Logged |= Path
 		// A full URL.
 		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") {
 			_, path, _ := strings.Cut(rest, "/")
@@ -154,38 +153,38 @@ func (e *LogEntry) setField(f logField, value string) {
 		}
 		e.Path = value
 	case fieldHost:
-		e.AttributesPresentInLog |= Host
+		e.Logged |= Host
 		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
 	case fieldIdentity:
 		// %FILTER_STATE% writes JSON unless PLAIN is specified.
 		if len(value) > 2 && value[0] == '"' {
 			value = strings.Trim(value, `"`)
 		}
-		e.AttributesPresentInLog |= Identity
+		e.Logged |= Identity
 		e.ClientIdentity, e.malformed = value, e.malformed || !absent && !isIdentity(value)
 	case fieldDirectRemoteAddr:
 		if a, ok := e.parseAddress(value); ok {
-			e.AttributesPresentInLog |= SourceIP
+			e.Logged |= SourceIP
 			e.SourceIP = a.Addr()
 		}
 	case fieldRemoteAddr:
 		// For a proxy that does not trust x-forwarded-for, such as a waypoint,
 		// this is also the address of the direct peer.
 		if a, ok := e.parseAddress(value); ok {
-			e.AttributesPresentInLog |= RemoteIP
+			e.Logged |= RemoteIP
 			e.RemoteIP = a.Addr()
-			if e.AttributesPresentInLog&SourceIP == 0 {
-				e.AttributesPresentInLog |= SourceIP
+			if e.Logged&SourceIP == 0 {
+				e.Logged |= SourceIP
 				e.SourceIP = a.Addr()
 			}
 		}
 	case fieldLocalAddr:
 		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
-			e.AttributesPresentInLog |= DestinationIP | Port
+			e.Logged |= DestinationIP | Port
 			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
 		}
 	case fieldSNI:
-		e.AttributesPresentInLog |= SNI
+		e.Logged |= SNI
 		e.ServerName = value
 		// This is the SNI used between sidecars. Nothing else in an inbound log
 		// identifies the Service.
@@ -193,7 +192,7 @@ func (e *LogEntry) setField(f logField, value string) {
 			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
 		}
 	case fieldUserAgent:
-		e.AttributesPresentInLog |= UserAgent
+		e.Logged |= UserAgent
 		if !absent {
 			e.Headers = append(e.Headers, query.Header{Name: "user-agent", Value: value})
 		}
@@ -203,7 +202,7 @@ func (e *LogEntry) setField(f logField, value string) {
 	case fieldPort:
 		port, err := strconv.ParseUint(value, 10, 16)
 		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
-			e.AttributesPresentInLog |= Port
+			e.Logged |= Port
 			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
 		}
 	case fieldStatus:
@@ -220,36 +219,36 @@ func (e *LogEntry) setField(f logField, value string) {
 // istiod's format, <direction>|<port>|<subset or protocol>|<host>.
 func (e *LogEntry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
-	e.loggedByDestinationProxy = e.loggedByDestinationProxy || len(parts) == 4 && parts[0] == "inbound"
+	e.atDestination = e.atDestination || len(parts) == 4 && parts[0] == "inbound"
 	if len(parts) != 4 || parts[3] == "" || e.ServiceHost != "" {
 		return
 	}
-	e.ServiceHost, e.serviceHostIsFromWaypointRoute = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
+	e.ServiceHost, e.hostFromRoute = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
 	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
-		e.AttributesPresentInLog |= Port
+		e.Logged |= Port
 		e.Port = uint16(port)
 	}
 }
 
-// fillDerivedFieldsAndValidate completes the log entry e after all fields of
-// its line have been parsed. It sets the request attributes that depend on
-// several fields, and reports whether e is a valid entry.
-func (e *LogEntry) fillDerivedFieldsAndValidate() (ok bool) {
+// finish completes the log entry e after all fields of its line have been
+// parsed. It sets the request attributes that depend on several fields, and
+// reports whether e is a valid entry.
+func (e *LogEntry) finish() (ok bool) {
 	if e.malformed {
 		return false
 	}
-	if e.identityNotLogged = e.loggedByClientProxy && e.AttributesPresentInLog&Identity != 0 &&
+	if e.identityNotLogged = e.loggedByClientProxy && e.Logged&Identity != 0 &&
 		e.ClientIdentity == ""; e.identityNotLogged {
-		e.AttributesPresentInLog &^= Identity
+		e.Logged &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedByDestinationProxy && e.ServiceHost == "" &&
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.atDestination && e.ServiceHost == "" &&
 		strings.HasSuffix(host, ".svc.cluster.local") {
 		// A sidecar's inbound cluster name has no host.
 		e.ServiceHost = host
 	}
-	e.IsTCPConnection = e.AttributesPresentInLog&Method != 0 && e.Method == "" || e.AttributesPresentInLog&(Method|Path) == 0
+	e.IsTCPConnection = e.Logged&Method != 0 && e.Method == "" || e.Logged&(Method|Path) == 0
 	if e.IsTCPConnection {
-		return e.ServiceHost != "" || e.AttributesPresentInLog&(Port|Identity) != 0
+		return e.ServiceHost != "" || e.Logged&(Port|Identity) != 0
 	}
 	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
 		// These characters are invalid in a request line and in HTTP/2 (RFC

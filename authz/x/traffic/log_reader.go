@@ -181,8 +181,8 @@ func (r *LogReader) read(name string, log io.Reader, onEntry func(*LogEntry)) er
 // far.
 func (r *LogReader) recordJSONFieldNames() {
 	r.Stats.JSONFieldNames = nil
-	for _, key := range slices.Sorted(maps.Keys(r.jsonFieldMapper.displayNameByJSONKey)) {
-		if word := r.jsonFieldMapper.displayNameByJSONKey[key]; word != "" {
+	for _, key := range slices.Sorted(maps.Keys(r.jsonFieldMapper.displayNames)) {
+		if word := r.jsonFieldMapper.displayNames[key]; word != "" {
 			r.Stats.JSONFieldNames = append(r.Stats.JSONFieldNames, fmt.Sprintf("%s is %q", word, key))
 		}
 	}

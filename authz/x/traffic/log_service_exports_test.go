@@ -311,7 +311,7 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
 	if all, _ := readLog(t, traffic.LogReaderOptions{},
 		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
-		all[0].AttributesPresentInLog&traffic.Host != 0 {
+		all[0].Logged&traffic.Host != 0 {
 		t.Errorf("readLog() = %+v, want one entry without a host", all)
 	}
 }

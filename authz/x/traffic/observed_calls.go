@@ -67,9 +67,9 @@ type ClientDestinationPair struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-// An ObservedTrafficSummary summarizes the traffic from one client to one
-// destination, according to Istio's Prometheus metrics.
-type ObservedTrafficSummary struct {
+// An Summary summarizes the traffic from one client to one destination,
+// according to Istio's Prometheus metrics.
+type Summary struct {
 	ClientDestinationPair
 	// Denied is true if every request or connection was denied.
 	Denied bool `json:"denied,omitempty"`
@@ -84,24 +84,24 @@ type ObservedTrafficSummary struct {
 }
 
 // ToLogEntry returns c as an access log entry.
-func (c *ObservedTrafficSummary) ToLogEntry() *LogEntry {
+func (c *Summary) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		AttributesPresentInLog: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied,
+		Logged: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied,
 		RequestCount:         c.Count,
 		destinationNamespace: c.Namespace,
 	}
 	e.ClientIdentity = c.ClientIdentity
 	e.IsTCPConnection = c.Protocol == "tcp"
-	e.loggedByDestinationProxy = c.MetricReporter == ReporterDestination
+	e.atDestination = c.MetricReporter == ReporterDestination
 	e.sourceWorkload = c.SourceWorkload
 	e.waypoint = c.Waypoint
-	e.mayBeRouted = !e.loggedByDestinationProxy && !c.Called
+	e.mayBeRouted = !e.atDestination && !c.Called
 	if c.Workload != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
-	e.protocolUnknown = e.loggedByDestinationProxy && e.IsTCPConnection
+	e.protocolUnknown = e.atDestination && e.IsTCPConnection
 	if c.Port != 0 {
-		e.AttributesPresentInLog, e.Port, e.dialedPort = e.AttributesPresentInLog|Port, c.Port, c.Port
+		e.Logged, e.Port, e.dialedPort = e.Logged|Port, c.Port, c.Port
 	}
 	return e
 }
@@ -111,11 +111,10 @@ type jsonRecordHeader struct {
 	RecordType string `json:"kind"`
 }
 
-// WriteObservedCallsAsJSONLines writes the output of "waypoint authz observe"
-// as JSON Lines: the observed time period and the calls between clients and
-// destinations in it. Each line names the format, so files can be concatenated
-// and filtered.
-func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls []ObservedTrafficSummary) error {
+// WriteCalls writes the output of "waypoint authz observe" as JSON Lines: the
+// observed time period and the calls between clients and destinations in it.
+// Each line names the format, so files can be concatenated and filtered.
+func WriteCalls(w io.Writer, window ObservationWindow, calls []Summary) error {
 	out := json.NewEncoder(w)
 	err := out.Encode(struct {
 		jsonRecordHeader
@@ -124,7 +123,7 @@ func WriteObservedCallsAsJSONLines(w io.Writer, window ObservationWindow, calls 
 	for i := 0; i < len(calls) && err == nil; i++ {
 		err = out.Encode(struct {
 			jsonRecordHeader
-			ObservedTrafficSummary
+			Summary
 		}{jsonRecordHeader{ObservedCallsFormatID, "call"}, calls[i]})
 	}
 	return err
@@ -149,7 +148,7 @@ func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*
 	var line struct {
 		jsonRecordHeader
 		ObservationWindow
-		ObservedTrafficSummary
+		Summary
 	}
 	text, err := json.Marshal(v)
 	if err != nil || json.Unmarshal(text, &line) != nil {
@@ -169,6 +168,6 @@ func (r *LogReader) parseLineFromObserveCommand(v map[string]any, onEntry func(*
 	return r.emitEntry(line.ToLogEntry(), onEntry)
 }
 
-// MaxCallCount is the largest valid [ObservedTrafficSummary.Count]. It keeps
-// sums far from overflowing.
+// MaxCallCount is the largest valid [Summary.Count]. It keeps sums far from
+// overflowing.
 const MaxCallCount = 1<<31 - 1

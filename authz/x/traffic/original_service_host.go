@@ -22,7 +22,7 @@ const maxTrackedServices = 100_000
 func (r *LogReader) restoreOriginallyCalledService(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
-	case !e.DestinationIP.IsValid() || e.ServiceHost != "" && !e.serviceHostIsFromWaypointRoute:
+	case !e.DestinationIP.IsValid() || e.ServiceHost != "" && !e.hostFromRoute:
 	case e.ServiceHost == "":
 		e.ServiceHost = known // empty for a pod's address
 	case qualifyServiceHost(e.Host, e.ServiceHost) == e.ServiceHost:

@@ -34,14 +34,14 @@ func replaceIDsWithWildcards(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// replaceObviousIDsWithWildcards replaces the path segments that look like IDs
-// with wildcards, so that /orders/123 becomes /orders/{*}. The result is used
-// in generated policies, where a wildcard allows any value.
+// wildcardIDs replaces the path segments that look like IDs with wildcards, so
+// that /orders/123 becomes /orders/{*}. The result is used in generated
+// policies, where a wildcard allows any value.
 //
 // The function is therefore more cautious than replaceIDsWithWildcards. It does
 // not replace file names such as 123.php. It also leaves single-segment paths
 // unchanged, because /{*} would allow every top-level path.
-func replaceObviousIDsWithWildcards(path string) string {
+func wildcardIDs(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
 		if isIDSegment(s) && !isFileNameSegment(s) && !isSingleSegment(segments) {

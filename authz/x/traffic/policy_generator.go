@@ -31,12 +31,12 @@ type PolicyGenerator struct {
 	// address.
 	ClientIdentifiedByIP bool
 
-	requestCounts           map[observedRequestKey]int
+	requestCounts           map[requestKey]int
 	tooManyDistinctRequests bool // collapsing paths frees no more space
 	// portsByDestination holds the ports that each client used, per
 	// destination. Zero represents an unknown port.
-	portsByDestination map[generatedPolicyTarget]map[string][]uint16
-	scrapePorts        map[generatedPolicyTarget][]uint16
+	portsByDestination map[policyTarget]map[string][]uint16
+	scrapePorts        map[policyTarget][]uint16
 
 	routes *Attribution
 	// routed holds the calls that may have come through a route. called has the
@@ -47,17 +47,17 @@ type PolicyGenerator struct {
 	guessed map[istio.Object][]string
 }
 
-// A generatedPolicyTarget identifies what one generated policy protects: either
-// a Service, for which the waypoint enforces the policy, or the Service's pods.
-type generatedPolicyTarget struct {
+// A policyTarget identifies what one generated policy protects: either a
+// Service, for which the waypoint enforces the policy, or the Service's pods.
+type policyTarget struct {
 	istio.Object
-	usesWorkloadSelector bool
+	usesSelector bool
 }
 
-// An observedRequestKey groups logged requests that have the same destination,
-// client, method and path, so that they can be counted together.
-type observedRequestKey struct {
-	destination generatedPolicyTarget
+// An requestKey groups logged requests that have the same destination, client,
+// method and path, so that they can be counted together.
+type requestKey struct {
+	destination policyTarget
 	client      string // "" if the log has no identity
 	method      string // "" for a connection, or if the request is unknown
 	path        string // or the port of a connection; "" if neither is known
@@ -77,11 +77,11 @@ const (
 	skipReasonNoIdentity      = "the client had no identity, so a rule for that client would allow all clients"
 	skipReasonClientSideLog   = "the entry is from the client's proxy, which does not log its own identity; use the " +
 		"destination's log"
-	skipReasonNotExpressibleInPolicy = "the path, method or client cannot be expressed in a policy"
-	skipReasonUnknownDestination     = "the destination is an external host or a pod; pass its ServiceEntry, or " +
+	skipInexpressible            = "the path, method or client cannot be expressed in a policy"
+	skipReasonUnknownDestination = "the destination is an external host or a pod; pass its ServiceEntry, or " +
 		"its Service " +
 		"and workload, with -f"
-	skipReasonNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on " +
+	skipNoZtunnelIdentity = "the log has no client identity, and ztunnel cannot enforce rules on " +
 		"methods and paths"
 	skipReasonTooManyPaths = "too many distinct paths"
 )
@@ -89,14 +89,14 @@ const (
 // SkippedByCode is like s.SkippedByReason, but its keys are short codes.
 func (s *PolicyGenerator) SkippedByCode() map[string]int {
 	codes := map[string]string{
-		skipReasonRequestRejected:        "rejected",
-		skipReasonNoService:              "no-service",
-		skipReasonNoIdentity:             "no-identity",
-		skipReasonClientSideLog:          "client-side-log",
-		skipReasonNotExpressibleInPolicy: "not-expressible",
-		skipReasonUnknownDestination:     "unknown-destination",
-		skipReasonNoIdentityAtZtunnel:    "no-identity-at-ztunnel",
-		skipReasonTooManyPaths:           "too-many-paths",
+		skipReasonRequestRejected:    "rejected",
+		skipReasonNoService:          "no-service",
+		skipReasonNoIdentity:         "no-identity",
+		skipReasonClientSideLog:      "client-side-log",
+		skipInexpressible:            "not-expressible",
+		skipReasonUnknownDestination: "unknown-destination",
+		skipNoZtunnelIdentity:        "no-identity-at-ztunnel",
+		skipReasonTooManyPaths:       "too-many-paths",
 	}
 	out := map[string]int{}
 	for reason, n := range s.SkippedByReason {
@@ -109,12 +109,12 @@ func (s *PolicyGenerator) SkippedByCode() map[string]int {
 // policies should allow. If no rule can be generated for e, Add counts it in
 // s.SkippedByReason instead.
 func (s *PolicyGenerator) Add(e *LogEntry) {
-	s.ClientIdentifiedByIP = e.FillClientIdentityFromPodIP(s.Mesh) || s.ClientIdentifiedByIP
+	s.ClientIdentifiedByIP = e.ResolveClient(s.Mesh) || s.ClientIdentifiedByIP
 	service, ok := e.Destination(s.Mesh)
 	if !ok && e.ServiceHost == "" && e.destinationWorkload.Name == "" {
 		service = s.DefaultService
 	}
-	if s.Mesh != nil && !e.WasDenied && e.RequestCount > 0 && !e.loggedByDestinationProxy {
+	if s.Mesh != nil && !e.WasDenied && e.RequestCount > 0 && !e.atDestination {
 		if service, ok = s.calledDestination(e, service); !ok {
 			return
 		}
@@ -125,10 +125,10 @@ func (s *PolicyGenerator) Add(e *LogEntry) {
 // addTo is like Add, for a request to the given destination.
 func (s *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
 	if port := e.ScrapePort(s.Mesh); port != 0 && !e.WasDenied {
-		s.addScrape(generatedPolicyTarget{service, true}, port)
+		s.addScrape(policyTarget{service, true}, port)
 		return
 	}
-	if service.Kind == "Workload" && len(s.findServiceInManifests(service).Selector) == 0 {
+	if service.Kind == "Workload" && len(s.findService(service).Selector) == 0 {
 		service = istio.Object{} // no selector can name it
 	}
 	if reason := skipReason(e, service); reason != "" {
@@ -136,25 +136,24 @@ func (s *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
 		return
 	}
 	to, port := s.enforcementPoint(e, service)
-	key := observedRequestKey{destination: to, client: e.clientName()}
+	key := requestKey{destination: to, client: e.clientName()}
 	switch {
 	case !e.IsTCPConnection && e.RequestCount == 0 && !s.usesZtunnel(to):
 		path, _ := normalizePath(e.Path)
-		key.method, key.path = e.Method, replaceObviousIDsWithWildcards(path)
+		key.method, key.path = e.Method, wildcardIDs(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
 	if key.client == "" && s.usesZtunnel(to) {
-		s.recordSkipped(skipReasonNoIdentityAtZtunnel, e)
+		s.recordSkipped(skipNoZtunnelIdentity, e)
 		return
 	}
 	if s.requestCounts == nil {
-		s.requestCounts, s.portsByDestination = map[observedRequestKey]int{},
-			map[generatedPolicyTarget]map[string][]uint16{}
+		s.requestCounts, s.portsByDestination = map[requestKey]int{}, map[policyTarget]map[string][]uint16{}
 	}
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
 		if !s.tooManyDistinctRequests {
-			s.requestCounts = mergeSimilarPathsIntoWildcards(s.requestCounts, wildcardThresholdWhenFull)
+			s.requestCounts = mergePaths(s.requestCounts, wildcardThresholdWhenFull)
 			// Collapsing again for every new entry would take quadratic time.
 			s.tooManyDistinctRequests = len(s.requestCounts) > maxRequestKeys*3/4
 		}
@@ -163,7 +162,7 @@ func (s *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
 			return
 		}
 	}
-	s.requestCounts[key] += e.effectiveRequestCount()
+	s.requestCounts[key] += e.requestCount()
 	if s.portsByDestination[to] == nil {
 		s.portsByDestination[to] = map[string][]uint16{}
 	}
@@ -191,7 +190,7 @@ func skipReason(e *LogEntry, service istio.Object) string {
 	case client != "" && !isLiteralPolicyPath(client),
 		!e.IsTCPConnection && e.RequestCount == 0 &&
 			(!valid || !isLiteralPolicyPath(path) || !isLiteralPolicyPath(e.Method)):
-		return skipReasonNotExpressibleInPolicy
+		return skipInexpressible
 	}
 	return ""
 }
@@ -200,7 +199,7 @@ func (s *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
 	if s.SkippedByReason == nil {
 		s.SkippedByReason = map[string]int{}
 	}
-	s.SkippedByReason[reason] += e.effectiveRequestCount()
+	s.SkippedByReason[reason] += e.requestCount()
 }
 
 // isLiteralPolicyPath reports whether path is matched literally in a policy,
@@ -220,26 +219,26 @@ func isLiteralPolicyPath(path string) bool {
 // one segment never gets a wildcard, unless that segment is a number or a
 // similar identifier.
 const (
-	maxSegmentValuesBeforeWildcard      = 20
-	wildcardThresholdWhenFull           = 5
-	firstSegmentWildcardThresholdFactor = 5 // multiplies the threshold
+	maxSegmentValues          = 20
+	wildcardThresholdWhenFull = 5
+	firstSegmentFactor        = 5 // multiplies the threshold
 )
 
-// mergeSimilarPathsIntoWildcards merges logged paths that differ only in one
-// segment, if that segment has more than threshold distinct values. For
-// example, /users/ann, /users/bob and many more become /users/{*}. It returns
-// the request counts for the merged paths.
-func mergeSimilarPathsIntoWildcards(all map[observedRequestKey]int, threshold int) map[observedRequestKey]int {
+// mergePaths merges logged paths that differ only in one segment, if that
+// segment has more than threshold distinct values. For example, /users/ann,
+// /users/bob and many more become /users/{*}. It returns the request counts for
+// the merged paths.
+func mergePaths(all map[requestKey]int, threshold int) map[requestKey]int {
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
-			service generatedPolicyTarget
+			service policyTarget
 			around  string
 		}
 		// repeated: names seen more than once.
 		type siblings struct{ names, repeated map[string]bool }
 		values := map[spot]siblings{}
-		each := func(k observedRequestKey, f func(i int, at spot, segments []string) bool) {
+		each := func(k requestKey, f func(i int, at spot, segments []string) bool) {
 			segments := strings.Split(k.path, "/")
 			for i := len(segments) - 1; i > 0; i-- {
 				if segments[i] == segmentWildcard || segments[i] == "" || isFileNameSegment(segments[i]) ||
@@ -266,13 +265,13 @@ func mergeSimilarPathsIntoWildcards(all map[observedRequestKey]int, threshold in
 				})
 			}
 		}
-		out := make(map[observedRequestKey]int, len(all))
+		out := make(map[requestKey]int, len(all))
 		for k, n := range all {
 			if k.method != "" {
 				each(k, func(i int, at spot, segments []string) bool {
 					limit := threshold
 					if i == 1 {
-						limit *= firstSegmentWildcardThresholdFactor
+						limit *= firstSegmentFactor
 					}
 					// Resource identifiers are requested repeatedly, whereas a
 					// scanner requests each page once.
@@ -366,13 +365,13 @@ type ObservedRequest struct {
 // Policies returns the generated policies, sorted by Service.
 func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	s.addRoutedCalls()
-	all := map[generatedPolicyTarget]map[observedRequestKey]int{}
+	all := map[policyTarget]map[requestKey]int{}
 	for to := range s.scrapePorts {
-		all[to] = map[observedRequestKey]int{}
+		all[to] = map[requestKey]int{}
 	}
-	for k, n := range mergeSimilarPathsIntoWildcards(s.requestCounts, maxSegmentValuesBeforeWildcard) {
+	for k, n := range mergePaths(s.requestCounts, maxSegmentValues) {
 		if all[k.destination] == nil {
-			all[k.destination] = map[observedRequestKey]int{}
+			all[k.destination] = map[requestKey]int{}
 		}
 		all[k.destination][k] = n
 	}
@@ -391,17 +390,17 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 	return out
 }
 
-// maxRareRequestsToAllowPerClient limits how many different, rarely logged
-// requests from one client a generated policy will allow. If a client exceeds
-// the limit, the policy allows none of its rare requests. The limit separates
-// legitimate rare calls from probing. A batch job sends a few different
-// requests, whereas a vulnerability scanner sends hundreds.
-const maxRareRequestsToAllowPerClient = 20
+// maxRareRequests limits how many different, rarely logged requests from one
+// client a generated policy will allow. If a client exceeds the limit, the
+// policy allows none of its rare requests. The limit separates legitimate rare
+// calls from probing. A batch job sends a few different requests, whereas a
+// vulnerability scanner sends hundreds.
+const maxRareRequests = 20
 
-func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observedRequestKey]int) GeneratedPolicy {
+func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) GeneratedPolicy {
 	p := GeneratedPolicy{
 		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object),
-		UsesWorkloadSelector: to.usesWorkloadSelector,
+		UsesWorkloadSelector: to.usesSelector,
 	}
 	for _, n := range all {
 		p.RequestCount += n
@@ -416,35 +415,35 @@ func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observed
 			rareKinds[k.client]++
 		}
 	}
-	clients := map[string]map[observedRequestKey]int{}
+	clients := map[string]map[requestKey]int{}
 	for _, k := range slices.SortedFunc(maps.Keys(all), compareRequestKeys) {
 		if all[k] < least {
 			// A rare request may be from a monthly job. It is allowed unless
 			// the rule would admit every client, or the client looks like a
 			// scanner.
 			e := ObservedRequest{k.client, k.method, k.path, all[k]}
-			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequestsToAllowPerClient {
+			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequests {
 				p.RareRequestsNotAllowed = append(p.RareRequestsNotAllowed, e)
 				continue
 			}
 			p.AllowedRareRequests = append(p.AllowedRareRequests, e)
 		}
 		if clients[k.client] == nil {
-			clients[k.client] = map[observedRequestKey]int{}
+			clients[k.client] = map[requestKey]int{}
 		}
 		clients[k.client][k] = all[k]
 	}
 	slices.SortStableFunc(p.RareRequestsNotAllowed, func(a, b ObservedRequest) int {
 		return cmp.Compare(b.Count, a.Count)
 	})
-	literal := groupExactPathsByWildcardPath(all)
+	literal := groupByWildcard(all)
 	restrictPorts := s.hasSeveralPorts(to)
 	rules := map[string]*GeneratedRule{}
 	var order []*GeneratedRule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
 		r := GeneratedRule{Operations: []PolicyRuleOperation{}}
 		// Otherwise, the client may send anything.
-		if clients[client][observedRequestKey{destination: to, client: client}] == 0 {
+		if clients[client][requestKey{destination: to, client: client}] == 0 {
 			r.Operations = buildOperations(clients[client], literal)
 		} else if client == "" {
 			continue // The rule would allow everything.
@@ -485,15 +484,14 @@ func (s *PolicyGenerator) buildPolicy(to generatedPolicyTarget, all map[observed
 	return p
 }
 
-func compareRequestKeys(a, b observedRequestKey) int {
+func compareRequestKeys(a, b requestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
-// groupExactPathsByWildcardPath finds the overlaps between wildcard paths and
-// exact paths in the logged requests. For example, if the requests include
-// /users/{*} and /users/admin, the result maps "/users/{*}" to
-// ["/users/admin"].
-func groupExactPathsByWildcardPath(all map[observedRequestKey]int) map[string][]string {
+// groupByWildcard finds the overlaps between wildcard paths and exact paths in
+// the logged requests. For example, if the requests include /users/{*} and
+// /users/admin, the result maps "/users/{*}" to ["/users/admin"].
+func groupByWildcard(all map[requestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide pathTemplateTrie
 	for k := range all {
@@ -517,7 +515,7 @@ func groupExactPathsByWildcardPath(all map[observedRequestKey]int) map[string][]
 // literal maps each wildcard path to the exact paths that it overlaps, such as
 // /users/{*} to /users/admin. Such an exact path is added to the operation's
 // notPaths, unless this client also requested it with the operation's methods.
-func buildOperations(counts map[observedRequestKey]int, literal map[string][]string) []PolicyRuleOperation {
+func buildOperations(counts map[requestKey]int, literal map[string][]string) []PolicyRuleOperation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []PolicyRuleOperation
 	ports := PolicyRuleOperation{}

@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// findServiceInManifests returns the Service or ServiceEntry o from the input,
-// or nil if it is missing. A workload is treated as a Service that selects it.
-func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service {
+// findService returns the Service or ServiceEntry o from the input, or nil if
+// it is missing. A workload is treated as a Service that selects it.
+func (s *PolicyGenerator) findService(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
 	}
@@ -30,23 +30,23 @@ func (s *PolicyGenerator) findServiceInManifests(o istio.Object) *istio.Service 
 // request e to the Service o: at the Service's waypoint or at its pods. It also
 // returns the destination port as the enforcing proxy sees it, or 0 if that
 // port is unknown.
-func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generatedPolicyTarget, uint16) {
+func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyTarget, uint16) {
 	if o.Kind == "Gateway" {
-		return generatedPolicyTarget{o, false}, e.Port
+		return policyTarget{o, false}, e.Port
 	}
-	svc := s.findServiceInManifests(o)
+	svc := s.findService(o)
 	// Sidecars and gateways bypass waypoints.
-	to := generatedPolicyTarget{
-		o, e.loggedByDestinationProxy || e.loggedByClientProxy ||
+	to := policyTarget{
+		o, e.atDestination || e.loggedByClientProxy ||
 			svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown,
 	}
 	if svc != nil && len(svc.Selector) == 0 {
-		to.usesWorkloadSelector = false // There are no pods to select.
+		to.usesSelector = false // There are no pods to select.
 	}
 	switch {
-	case !to.usesWorkloadSelector:
+	case !to.usesSelector:
 		return to, e.Port
-	case e.loggedByDestinationProxy && e.dialedPort != 0:
+	case e.atDestination && e.dialedPort != 0:
 		return to, e.dialedPort
 	case svc == nil && e.IsTCPConnection:
 		// Assume that the pods listen on the Service's port.
@@ -65,16 +65,16 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (generat
 	return to, port
 }
 
-func (s *PolicyGenerator) usesZtunnel(to generatedPolicyTarget) bool {
-	return to.usesWorkloadSelector && s.findServiceInManifests(to.Object) != nil &&
-		s.Mesh.NamespaceDataplaneMode(to.Namespace) == istio.Ambient
+func (s *PolicyGenerator) usesZtunnel(to policyTarget) bool {
+	return to.usesSelector && s.findService(to.Object) != nil &&
+		s.Mesh.DataplaneMode(to.Namespace) == istio.Ambient
 }
 
 // hasSeveralPorts reports whether the destination has more than one port,
 // according to its Service definition or the logs. If so, a generated HTTP rule
 // must name its port, or it would also allow requests to the other ports.
-func (s *PolicyGenerator) hasSeveralPorts(to generatedPolicyTarget) bool {
-	if svc := s.findServiceInManifests(to.Object); svc != nil && len(svc.Ports) > 1 {
+func (s *PolicyGenerator) hasSeveralPorts(to policyTarget) bool {
+	if svc := s.findService(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
 	}
 	all := map[uint16]bool{}
@@ -104,13 +104,13 @@ func formatPorts(ports []uint16) (names []string) {
 // for its pods. all holds the count of each distinct logged request, grouped by
 // destination.
 func (s *PolicyGenerator) policiesFor(
-	o istio.Object, all map[generatedPolicyTarget]map[observedRequestKey]int,
+	o istio.Object, all map[policyTarget]map[requestKey]int,
 ) (out []GeneratedPolicy) {
-	svc, name := s.findServiceInManifests(o), o.Name
+	svc, name := s.findService(o), o.Name
 	if o.Kind != "Service" {
 		name += "-" + strings.ToLower(o.Kind) // A Service may have the same name.
 	}
-	atWaypoint, atPods := generatedPolicyTarget{o, false}, generatedPolicyTarget{o, true}
+	atWaypoint, atPods := policyTarget{o, false}, policyTarget{o, true}
 	if all[atWaypoint] != nil {
 		p := s.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
@@ -122,7 +122,7 @@ func (s *PolicyGenerator) policiesFor(
 	var waypoint string
 	if svc != nil && svc.Waypoint != nil && len(svc.Selector) > 0 {
 		waypoint = s.Mesh.WaypointPrincipal(*svc.Waypoint)
-		maps.DeleteFunc(all[atPods], func(k observedRequestKey, _ int) bool { return k.client == waypoint })
+		maps.DeleteFunc(all[atPods], func(k requestKey, _ int) bool { return k.client == waypoint })
 	} else if all[atPods] == nil {
 		return out
 	}

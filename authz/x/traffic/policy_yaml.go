@@ -29,7 +29,7 @@ func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) 
 			"identities, add to accessLogFormat:\n" +
 			"# %FILTER_STATE(io.istio.peer_principal:PLAIN)% for waypoints, %DOWNSTREAM_PEER_URI_SAN% for sidecars.\n")
 	}
-	for _, reason := range mapKeysSortedByCountDescending(skipped) {
+	for _, reason := range keysByCount(skipped) {
 		fmt.Fprintf(&b, "# Skipped %s: %s\n", formatRequestCount(skipped[reason]), reason)
 	}
 	for i := range policies {
@@ -39,7 +39,7 @@ func WriteYAML(w io.Writer, policies []GeneratedPolicy, skipped map[string]int) 
 	return err
 }
 
-func mapKeysSortedByCountDescending(m map[string]int) []string {
+func keysByCount(m map[string]int) []string {
 	var out []string
 	for k := range m {
 		out = append(out, k)
@@ -193,7 +193,7 @@ func (p *GeneratedPolicy) annotationsYAML() string {
 		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
 	}
 	if len(rules) > 0 {
-		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableLintRulesAnnotation, strings.Join(rules, ","),
+		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","),
 			strings.Join(reasons, "; "))
 	}
 	if text == "" {

@@ -36,7 +36,7 @@ func TestReadLogFormats(t *testing.T) {
 	for _, c := range []struct {
 		name, log string
 		options   traffic.LogReaderOptions
-		lacks     traffic.RequestAttributeBitSet
+		lacks     traffic.AttributeSet
 	}{
 		{"Istio's text", istioLogLine, traffic.LogReaderOptions{}, traffic.Identity},
 		{
@@ -84,8 +84,8 @@ func TestReadLogFormats(t *testing.T) {
 				o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
 				t.Errorf("entry = %+v, want GET cart:80/cart/1?x=1 to Service shop/cart", e)
 			}
-			if e.AttributesPresentInLog&c.lacks != 0 {
-				t.Errorf("entry has the attributes %s, want them absent", e.AttributesPresentInLog&c.lacks)
+			if e.Logged&c.lacks != 0 {
+				t.Errorf("entry has the attributes %s, want them absent", e.Logged&c.lacks)
 			}
 		})
 	}

@@ -52,7 +52,7 @@ type Replayer struct {
 	// evaluation.
 	AssumptionNotes []string
 
-	evaluatorsByLoggedAttributes map[RequestAttributeBitSet]*incompleteLogEvaluator
+	evaluators map[AttributeSet]*incompleteLogEvaluator
 }
 
 // An incompleteLogEvaluator evaluates logged requests for the worst and the
@@ -63,7 +63,7 @@ type Replayer struct {
 type incompleteLogEvaluator struct {
 	strict, permissive *proxypath.Evaluator
 	// Unknown attributes the proxy's policies use.
-	findMissingAttributesForProxy func(*proxypath.Proxy) RequestAttributeBitSet
+	missingAttributes func(*proxypath.Proxy) AttributeSet
 }
 
 // maxCachedProxies is the maximum number of proxies in a Replayer's cache,
@@ -97,13 +97,13 @@ func (p *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
 // header. Decide therefore evaluates both the best case and the worst case for
 // the missing attributes. If the two disagree, the decision is [Unknown].
 func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
-	if e.FillClientIdentityFromPodIP(p.Manifests) {
+	if e.ResolveClient(p.Manifests) {
 		p.addNote(ClientIdentifiedByIPWarning)
 	}
 	o, known := e.Target(p.Manifests)
-	options := proxypath.ClientAndDestinationOptions{
+	options := proxypath.Options{
 		TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode,
-		SkipTargetNameCheck: p.TargetOptions.TargetName == "",
+		SkipNameCheck: p.TargetOptions.TargetName == "",
 	}
 	// A call to a pod's address does not pass the waypoint of the chosen Service.
 	bypasses := o.Kind == "Workload" && e.Workload(p.Manifests) != nil &&
@@ -119,8 +119,8 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	options.TCP = q.IsTCPConnection
 	// Only ztunnel's log proves plaintext. Other logs and metrics can lack the
 	// identity of a client that has one.
-	options.Anonymous = e.loggedByDestinationProxy && e.protocolUnknown && e.RequestCount == 0
-	j := p.getEvaluatorForLoggedAttributes(e.AttributesPresentInLog)
+	options.Anonymous = e.atDestination && e.protocolUnknown && e.RequestCount == 0
+	j := p.evaluatorFor(e.Logged)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {
 		return ReplayResult{}, errors.New("the log does not identify the destination Service; specify it with --for")
@@ -140,9 +140,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		return ReplayResult{}, err
 	}
 	var out ReplayResult
-	for i := range permissiveResult.ProxyResultsForEachPath {
+	for i := range permissiveResult.Results {
 		from := 0
-		if results := permissiveResult.ProxyResultsForEachPath[i]; e.loggedByDestinationProxy &&
+		if results := permissiveResult.Results[i]; e.atDestination &&
 			len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
 			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
@@ -152,8 +152,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 			p.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
 				"the waypoint's own log to check its policies")
 		}
-		a := j.mergeStrictAndPermissiveResults(strictResult.ProxyResultsForEachPath[i][from:],
-			permissiveResult.ProxyResultsForEachPath[i][from:])
+		a := j.mergeResults(strictResult.Results[i][from:], permissiveResult.Results[i][from:])
 		if i > 0 && a.Decision != out.Decision {
 			return ReplayResult{
 				Decision: Unknown, Explain: constantStringFunc(
@@ -170,7 +169,7 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 // DecideAt is like Decide, but evaluates e at one proxy, which sees e's client.
 func (p *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, error) {
 	q := p.requestAsSentByClient(e, "")
-	j := p.getEvaluatorForLoggedAttributes(e.AttributesPresentInLog)
+	j := p.evaluatorFor(e.Logged)
 	strict, err := j.strict.EvaluateAt(proxy, q)
 	if err != nil {
 		return ReplayResult{}, err
@@ -179,7 +178,7 @@ func (p *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, 
 	if err != nil {
 		return ReplayResult{}, err
 	}
-	return j.mergeStrictAndPermissiveResults([]proxypath.ProxyResult{strict}, []proxypath.ProxyResult{permissive}), nil
+	return j.mergeResults([]proxypath.ProxyResult{strict}, []proxypath.ProxyResult{permissive}), nil
 }
 
 // requestAsSentByClient reconstructs the client's original request from the log
@@ -190,10 +189,10 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 	q := e.Query
 	q.IsTCPConnection = q.IsTCPConnection && !e.protocolUnknown
 	if e.RequestCount > 0 && !q.IsTCPConnection {
-		// Placeholders: e.AttributesPresentInLog says that both are unknown.
+		// Placeholders: e.Logged says that both are unknown.
 		q.Method, q.Path = "GET", "/"
 	}
-	if e.loggedByDestinationProxy && e.dialedPort != 0 {
+	if e.atDestination && e.dialedPort != 0 {
 		o, _ := manifest.ParseObjectInNamespace(called,
 			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
 		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
@@ -207,50 +206,49 @@ func (p *Replayer) addNote(text string) {
 	}
 }
 
-// getEvaluatorForLoggedAttributes returns two policy evaluators for log entries
-// that contain only the request attributes in loggedFields. Where a policy
-// tests a missing attribute, one evaluator assumes the result that favors
-// denying the request, and the other the result that favors allowing it.
-func (p *Replayer) getEvaluatorForLoggedAttributes(loggedFields RequestAttributeBitSet) *incompleteLogEvaluator {
-	if j := p.evaluatorsByLoggedAttributes[loggedFields]; j != nil {
+// evaluatorFor returns two policy evaluators for log entries that contain only
+// the request attributes in loggedFields. Where a policy tests a missing
+// attribute, one evaluator assumes the result that favors denying the request,
+// and the other the result that favors allowing it.
+func (p *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluator {
+	if j := p.evaluators[loggedFields]; j != nil {
 		return j
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Manifests: p.Manifests, URLPathNormalization: p.PathOptions,
+		return &proxypath.Evaluator{Manifests: p.Manifests, Normalization: p.PathOptions,
 			SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
-				out, _ := rewritePoliciesForUnloggedAttributes(policies,
-					knownOrIrrelevantAttributes(proxy, loggedFields), unknownMatches)
+				out, _ := dropUnlogged(policies, knownAttributes(proxy, loggedFields), unknownMatches)
 				return out
 			}}
 	}
-	known := map[*proxypath.Proxy]RequestAttributeBitSet{}
+	known := map[*proxypath.Proxy]AttributeSet{}
 	j := &incompleteLogEvaluator{strict: with(matchFavorsDenyingRequest),
 		permissive: with(matchFavorsAllowingRequest),
-		findMissingAttributesForProxy: func(proxy *proxypath.Proxy) RequestAttributeBitSet {
+		missingAttributes: func(proxy *proxypath.Proxy) AttributeSet {
 			missing, ok := known[proxy]
 			if !ok {
-				_, missing = rewritePoliciesForUnloggedAttributes(p.Manifests.PoliciesFor(&proxy.Target.Target),
-					knownOrIrrelevantAttributes(proxy, loggedFields), matchFavorsDenyingRequest)
+				_, missing = dropUnlogged(p.Manifests.PoliciesFor(&proxy.Target.Target),
+					knownAttributes(proxy, loggedFields), matchFavorsDenyingRequest)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
 				}
 			}
 			return missing
 		}}
-	if p.evaluatorsByLoggedAttributes == nil {
-		p.evaluatorsByLoggedAttributes = map[RequestAttributeBitSet]*incompleteLogEvaluator{}
+	if p.evaluators == nil {
+		p.evaluators = map[AttributeSet]*incompleteLogEvaluator{}
 	}
-	p.evaluatorsByLoggedAttributes[loggedFields] = j
+	p.evaluators[loggedFields] = j
 	return j
 }
 
-// knownOrIrrelevantAttributes returns the request attributes that do not have
-// to be guessed when a log entry is evaluated at the proxy p. These are the
-// attributes in loggedFields, and those that p cannot see and that therefore do
-// not matter, such as the path at a ztunnel. The port counts as known only if
-// p.Port is set.
-func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttributeBitSet) RequestAttributeBitSet {
+// knownAttributes returns the request attributes that do not have to be guessed
+// when a log entry is evaluated at the proxy p. These are the attributes in
+// loggedFields, and those that p cannot see and that therefore do not matter,
+// such as the path at a ztunnel. The port counts as known only if p.Port is
+// set.
+func knownAttributes(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet {
 	if p.Port != 0 {
 		loggedFields |= Port
 	} else {
@@ -266,7 +264,7 @@ func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttribu
 	if p.ReceivesPlaintext {
 		loggedFields |= Identity
 	}
-	if p.PrecedingWaypointIdentity != "" {
+	if p.WaypointIdentity != "" {
 		loggedFields = loggedFields&^SourceIP | Identity
 	}
 	if p.Enforcer != istio.ByWaypoint {
@@ -275,17 +273,15 @@ func knownOrIrrelevantAttributes(p *proxypath.Proxy, loggedFields RequestAttribu
 	return loggedFields
 }
 
-// mergeStrictAndPermissiveResults derives one decision from the worst-case and
-// best-case evaluations of a logged request. In strictResult, attributes
-// missing from the log were assumed to lead toward denial. In permissiveResult,
-// they were assumed to lead toward allowing the request. Each slice has one
-// element per proxy on the request's route. If the two evaluations disagree,
-// the decision is Unknown.
-func (j *incompleteLogEvaluator) mergeStrictAndPermissiveResults(
-	strictResult, permissiveResult []proxypath.ProxyResult,
-) ReplayResult {
+// mergeResults derives one decision from the worst-case and best-case
+// evaluations of a logged request. In strictResult, attributes missing from the
+// log were assumed to lead toward denial. In permissiveResult, they were
+// assumed to lead toward allowing the request. Each slice has one element per
+// proxy on the request's route. If the two evaluations disagree, the decision
+// is Unknown.
+func (j *incompleteLogEvaluator) mergeResults(strictResult, permissiveResult []proxypath.ProxyResult) ReplayResult {
 	out := ReplayResult{Decision: Allowed}
-	var open RequestAttributeBitSet
+	var open AttributeSet
 	for i := range permissiveResult {
 		s, b := &strictResult[i], &permissiveResult[i]
 		if b.RejectReason != "" {
@@ -294,20 +290,20 @@ func (j *incompleteLogEvaluator) mergeStrictAndPermissiveResults(
 		switch v := &s.Verdict; {
 		case v.Allowed:
 			if out.DecidedBy == "" {
-				out.DecidedBy = reasontext.PolicyRuleDisplayName(v.Policy, v.Source)
+				out.DecidedBy = reasontext.RuleName(v.Policy, v.Source)
 			}
 			if v.Custom != nil {
 				out.ExtAuthzProvider = v.Custom.Source.Provider
 			}
 		case !b.Verdict.Allowed:
 			return ReplayResult{Decision: Denied,
-				DecidedBy: reasontext.PolicyRuleDisplayName(b.Verdict.Policy, b.Verdict.Source),
+				DecidedBy: reasontext.RuleName(b.Verdict.Policy, b.Verdict.Source),
 				Explain: func() string {
 					return messagePrefixForProxy(b.Proxy) +
 						reasontext.Explain(b.Rules.AuthzFilterChain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
 				}}
 		default:
-			open |= j.findMissingAttributesForProxy(b.Proxy)
+			open |= j.missingAttributes(b.Proxy)
 		}
 	}
 	if open != 0 {
@@ -333,14 +329,14 @@ func (p *Replayer) Validate() error {
 		Version: p.TargetOptions.Version,
 	})
 	if err != nil {
-		return p.Manifests.AddSourceLocationsToErrors(err)
+		return p.Manifests.LocateErrors(err)
 	}
 	if len(p.Manifests.Authentications) > 0 {
 		p.addNote("RequestAuthentication resources are ignored because access logs do not contain tokens")
 	}
 	if p.TargetOptions.TargetName != "" {
 		_, err = proxypath.FindPossiblePaths(p.Manifests,
-			proxypath.ClientAndDestinationOptions{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
+			proxypath.Options{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
 	}
 	return err
 }

@@ -77,7 +77,7 @@ const maxRequestGroups = 1000
 func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) {
 	switch a.Decision {
 	case Allowed:
-		r.AllowedCount += e.effectiveRequestCount()
+		r.AllowedCount += e.requestCount()
 		if r.AllowedCountByRule == nil {
 			r.AllowedCountByRule = map[string]int{}
 		}
@@ -86,11 +86,11 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 			by = strings.TrimPrefix(by+", ", ", ") +
 				fmt.Sprintf("if extension provider %q allows it", a.ExtAuthzProvider)
 		}
-		r.AllowedCountByRule[by] += e.effectiveRequestCount()
+		r.AllowedCountByRule[by] += e.requestCount()
 	case Denied:
-		r.DeniedCount += e.effectiveRequestCount()
+		r.DeniedCount += e.requestCount()
 	case Unknown:
-		r.UndecidableRequestCount += e.effectiveRequestCount()
+		r.UndecidableRequestCount += e.requestCount()
 	}
 	if previous == nil && a.Decision == Allowed || previous != nil && previous.Decision == a.Decision {
 		return
@@ -108,7 +108,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 	g := r.groupsByKey[key]
 	if g == nil {
 		if len(r.groupsByKey) == maxRequestGroups {
-			r.UngroupedRequestCount += e.effectiveRequestCount()
+			r.UngroupedRequestCount += e.requestCount()
 			return
 		}
 		g = &SimilarRequestGroup{requestGroupKey: key, Example: e.String(), IsDerivedFromMetrics: e.RequestCount > 0}
@@ -126,7 +126,7 @@ func (r *ReplayReport) Add(e *LogEntry, previous *ReplayResult, a ReplayResult) 
 		r.groupsByKey[key] = g
 		r.Groups = append(r.Groups, g)
 	}
-	g.Count += e.effectiveRequestCount()
+	g.Count += e.requestCount()
 	if e.Status >= 400 {
 		g.FailedCount++
 	}
@@ -143,7 +143,7 @@ func (r *ReplayReport) SortGroups() {
 
 func (e *LogEntry) clientName() string {
 	switch {
-	case e.AttributesPresentInLog&Identity == 0:
+	case e.Logged&Identity == 0:
 		return ""
 	case e.ClientIdentity == "":
 		return "nobody"

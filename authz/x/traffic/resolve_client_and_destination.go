@@ -11,16 +11,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// FillClientIdentityFromPodIP fills in a missing client identity from the Pod
-// in set that has the client's address. It reports whether it did so.
-func (e *LogEntry) FillClientIdentityFromPodIP(set *manifest.Set) bool {
-	if set == nil || e.AttributesPresentInLog&Identity != 0 || e.AttributesPresentInLog&SourceIP == 0 {
+// ResolveClient fills in a missing client identity from the Pod in set that has
+// the client's address. It reports whether it did so.
+func (e *LogEntry) ResolveClient(set *manifest.Set) bool {
+	if set == nil || e.Logged&Identity != 0 || e.Logged&SourceIP == 0 {
 		return false
 	}
 	principal := set.PrincipalOfPodWithIP(e.SourceIP)
 	if principal != "" {
-		e.AttributesPresentInLog, e.ClientIdentity, e.identityNotLogged = e.AttributesPresentInLog|Identity,
-			principal, false
+		e.Logged, e.ClientIdentity, e.identityNotLogged = e.Logged|Identity, principal, false
 	}
 	return principal != ""
 }
@@ -92,7 +91,7 @@ var scraperName = lazyregexp.New(`/.*(prometheus|vmagent|alloy|grafana-agent|ote
 // ztunnel's metrics have no port, so a scraper without an identity is assumed to
 // use only the port in the pod's prometheus.io/port annotation.
 func (e *LogEntry) ScrapePort(set *manifest.Set) uint16 {
-	if set == nil || e.ClientIdentity != "" || !e.loggedByDestinationProxy || !scraperName().MatchString(e.sourceWorkload) {
+	if set == nil || e.ClientIdentity != "" || !e.atDestination || !scraperName().MatchString(e.sourceWorkload) {
 		return 0
 	}
 	w := e.Workload(set)
@@ -130,14 +129,14 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 
 // HasClientIdentity reports whether the client has the given identity.
 func (e *LogEntry) HasClientIdentity(principal string) bool {
-	return e.AttributesPresentInLog&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
+	return e.Logged&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
 }
 
-// effectiveRequestCount returns the number of requests that e represents.
-func (e *LogEntry) effectiveRequestCount() int { return max(e.RequestCount, 1) }
+// requestCount returns the number of requests that e represents.
+func (e *LogEntry) requestCount() int { return max(e.RequestCount, 1) }
 
 // ClientIdentifiedByIPWarning is the warning to show if
-// [LogEntry.FillClientIdentityFromPodIP] supplied an identity.
+// [LogEntry.ResolveClient] supplied an identity.
 const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a " +
 	"reused address " +
 	"can result in the wrong identity"

@@ -73,9 +73,9 @@ func (s *PolicyGenerator) addRoutedCalls() {
 	s.routed = nil
 }
 
-func (s *PolicyGenerator) addScrape(to generatedPolicyTarget, port uint16) {
+func (s *PolicyGenerator) addScrape(to policyTarget, port uint16) {
 	if s.scrapePorts == nil {
-		s.scrapePorts = map[generatedPolicyTarget][]uint16{}
+		s.scrapePorts = map[policyTarget][]uint16{}
 	}
 	if i, found := slices.BinarySearchFunc(s.scrapePorts[to], port, cmp.Compare); !found {
 		s.scrapePorts[to] = slices.Insert(s.scrapePorts[to], i, port)
@@ -85,10 +85,10 @@ func (s *PolicyGenerator) addScrape(to generatedPolicyTarget, port uint16) {
 // addWorkloadWaypoints adds an entry to all for each waypoint through which the
 // pods of its destinations can be called by address. The pods admit the waypoint,
 // so without a policy there, any client could reach them.
-func (s *PolicyGenerator) addWorkloadWaypoints(all map[generatedPolicyTarget]map[observedRequestKey]int) {
-	var waypoints []generatedPolicyTarget
+func (s *PolicyGenerator) addWorkloadWaypoints(all map[policyTarget]map[requestKey]int) {
+	var waypoints []policyTarget
 	for to := range all {
-		svc := s.findServiceInManifests(to.Object)
+		svc := s.findService(to.Object)
 		if svc == nil || len(svc.Selector) == 0 {
 			continue
 		}
@@ -97,13 +97,13 @@ func (s *PolicyGenerator) addWorkloadWaypoints(all map[generatedPolicyTarget]map
 				continue
 			}
 			if g := s.Mesh.GatewayByName(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.Takes("workload") {
-				waypoints = append(waypoints, generatedPolicyTarget{gateway(g.Namespace, g.Name), false})
+				waypoints = append(waypoints, policyTarget{gateway(g.Namespace, g.Name), false})
 			}
 		}
 	}
 	for _, to := range waypoints {
 		if all[to] == nil {
-			all[to] = map[observedRequestKey]int{}
+			all[to] = map[requestKey]int{}
 		}
 	}
 }

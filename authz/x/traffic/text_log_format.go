@@ -49,10 +49,10 @@ type TextLogFormat struct {
 	separatorLiterals []string // before each field, and after the last
 	fields            []logField
 	fieldMaxLengths   []int // Envoy's truncation length; 0 for none
-	// indexOfClientControlledField is the index of the field that holds a
-	// client-controlled header and so can contain anything, including quotes.
-	// It is -1 if there is no such field.
-	indexOfClientControlledField int
+	// untrustedField is the index of the field that holds a client-controlled
+	// header and so can contain anything, including quotes. It is -1 if there
+	// is no such field.
+	untrustedField int
 	// lineRegexp parses a line by the syntax of its fields, which is slower
 	// than splitting it. It is needed if the separators do not show where the
 	// fields end.
@@ -69,7 +69,7 @@ var commandOperatorPattern = lazyregexp.New(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?
 func ParseFormat(text string) (*TextLogFormat, error) {
 	// Undo the escapes of a quoted YAML string.
 	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text))
-	f := &TextLogFormat{indexOfClientControlledField: -1}
+	f := &TextLogFormat{untrustedField: -1}
 	var forms []string
 	at, literal := 0, ""
 	for _, m := range commandOperatorPattern().FindAllStringSubmatchIndex(text, -1) {
@@ -99,8 +99,8 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			f.needsRegexpParsing = true
 		}
 		if name == "REQ" && (argument == "user-agent" ||
-			f.indexOfClientControlledField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
-			f.indexOfClientControlledField = len(f.fields)
+			f.untrustedField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			f.untrustedField = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
@@ -209,7 +209,7 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		return false
 	}
 	last := len(f.fields) - 1
-	free := f.indexOfClientControlledField
+	free := f.untrustedField
 	if free < 0 {
 		free = last
 	}
@@ -233,5 +233,5 @@ func (f *TextLogFormat) parseBySeparators(line string, e *LogEntry) bool {
 		rest = rest[:at]
 	}
 	f.setField(e, free, rest)
-	return e.fillDerivedFieldsAndValidate()
+	return e.finish()
 }

@@ -48,7 +48,7 @@ func (f *TextLogFormat) compilePattern(forms []string) (*regexp.Regexp, error) {
 	var b strings.Builder
 	b.WriteString(`^(?:.*? )??`)
 	for i, form := range forms {
-		if i == f.indexOfClientControlledField {
+		if i == f.untrustedField {
 			// Match greedily, so that a client-controlled header cannot forge
 			// the fields after it.
 			form = `.*`
@@ -66,5 +66,5 @@ func (f *TextLogFormat) parseByPattern(line string, e *LogEntry) bool {
 	for i, value := range values[1:] {
 		f.setField(e, i, value)
 	}
-	return e.fillDerivedFieldsAndValidate()
+	return e.finish()
 }

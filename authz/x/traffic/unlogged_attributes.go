@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// rewritePoliciesForUnloggedAttributes returns copies of policies that can be
-// evaluated with only the request attributes in knownFields. It also returns
-// the other attributes that the original policies test.
+// dropUnlogged returns copies of policies that can be evaluated with only the
+// request attributes in knownFields. It also returns the other attributes that
+// the original policies test.
 //
 // A condition on such a missing attribute is replaced with a fixed result. The
 // callback unknownMatches receives the policy's action, and returns true if the
@@ -20,14 +20,14 @@ import (
 //
 // Every rule keeps its index, so that a decision still refers to the right rule
 // in the original file.
-func rewritePoliciesForUnloggedAttributes(
-	policies []istio.Policy, knownFields RequestAttributeBitSet, unknownMatches func(policyAction) bool,
-) (out []istio.Policy, missing RequestAttributeBitSet) {
+func dropUnlogged(
+	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
+) (out []istio.Policy, missing AttributeSet) {
 	for _, p := range policies {
 		a := unloggedConditionRemover{
-			loggedAttributes: knownFields, assumeUnloggedConditionsMatch: unknownMatches(p.Spec.GetAction()),
+			loggedAttributes: knownFields, assumeMatch: unknownMatches(p.Spec.GetAction()),
 		}
-		a.preferDenyWhenUnknown = a.assumeUnloggedConditionsMatch !=
+		a.preferDeny = a.assumeMatch !=
 			matchFavorsAllowingRequest(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
@@ -84,15 +84,15 @@ func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 type policyAction = securityv1beta1.AuthorizationPolicy_Action
 
 type unloggedConditionRemover struct {
-	loggedAttributes, unloggedAttributesUsed RequestAttributeBitSet
-	assumeUnloggedConditionsMatch            bool
-	preferDenyWhenUnknown                    bool
+	loggedAttributes, unloggedAttributesUsed AttributeSet
+	assumeMatch                              bool
+	preferDeny                               bool
 }
 
 // shouldRemoveCondition reports whether a policy condition on the request
 // attribute f must be removed, because the log does not contain f. As a side
 // effect, it records f in a.unloggedAttributesUsed if the log lacks it.
-func (a *unloggedConditionRemover) shouldRemoveCondition(f RequestAttributeBitSet) bool {
+func (a *unloggedConditionRemover) shouldRemoveCondition(f AttributeSet) bool {
 	if a.loggedAttributes&f != 0 {
 		return false
 	}
@@ -100,17 +100,17 @@ func (a *unloggedConditionRemover) shouldRemoveCondition(f RequestAttributeBitSe
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
-	return !a.preferDenyWhenUnknown || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+	return !a.preferDeny || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
 // removeFromRule modifies the policy rule r so that it tests only attributes
 // that the log contains. Conditions on other attributes are removed. If
-// a.assumeUnloggedConditionsMatch is false, those conditions count as failed.
-// removeFromRule returns false if, as a result, the rule can no longer match.
+// a.assumeMatch is false, those conditions count as failed. removeFromRule
+// returns false if, as a result, the rule can no longer match.
 func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
-			return !a.removeFromSourceOrOperation(listFieldsOfRuleSource(f.GetSource()))
+			return !a.removeFields(listFieldsOfRuleSource(f.GetSource()))
 		})
 		if len(r.From) == 0 {
 			return false
@@ -123,7 +123,7 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 	}
 	if len(r.GetTo()) > 0 {
 		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
-			return !a.removeFromSourceOrOperation(fieldsOfRuleOperation(t.GetOperation()))
+			return !a.removeFields(fieldsOfRuleOperation(t.GetOperation()))
 		})
 		if len(r.To) == 0 {
 			return false
@@ -142,28 +142,28 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 		dropped = true
 		return true
 	})
-	return !dropped || a.assumeUnloggedConditionsMatch
+	return !dropped || a.assumeMatch
 }
 
-// removeFromSourceOrOperation sets to nil each list in all that tests an
-// attribute missing from the log. The lists are the fields of one "from" or
-// "to" entry of a rule, such as hosts and paths.
+// removeFields sets to nil each list in all that tests an attribute missing
+// from the log. The lists are the fields of one "from" or "to" entry of a rule,
+// such as hosts and paths.
 //
 // It returns false if the entry can no longer match. That happens if a list was
-// cleared and a.assumeUnloggedConditionsMatch is false.
-func (a *unloggedConditionRemover) removeFromSourceOrOperation(all []ruleFieldPointer) bool {
+// cleared and a.assumeMatch is false.
+func (a *unloggedConditionRemover) removeFields(all []ruleFieldPointer) bool {
 	ok := true
 	for _, l := range all {
 		if len(*l.values) > 0 && a.shouldRemoveCondition(l.attributeToMatch) {
 			*l.values = nil
-			ok = a.assumeUnloggedConditionsMatch
+			ok = a.assumeMatch
 		}
 	}
 	return ok
 }
 
 type ruleFieldPointer struct {
-	attributeToMatch RequestAttributeBitSet
+	attributeToMatch AttributeSet
 	values           *[]string
 }
 
@@ -191,7 +191,7 @@ func fieldsOfRuleOperation(o *securityv1beta1.Operation) []ruleFieldPointer {
 	}
 }
 
-func attributeForConditionKey(key string) RequestAttributeBitSet {
+func attributeForConditionKey(key string) AttributeSet {
 	switch {
 	case key == "source.ip":
 		return SourceIP

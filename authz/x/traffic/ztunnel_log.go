@@ -22,11 +22,11 @@ func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 	return func(name string) string { s, _ := values[name].(string); return s }, true
 }
 
-// findZtunnelLogEntryInJSON finds a ztunnel log entry in the JSON object v, in
-// which a collector may have nested it. It returns a function that looks up the
-// entry's fields by name, or nil if there is no entry. Log stores may convert
-// dotted names to nested objects, or replace the dots with underscores.
-func findZtunnelLogEntryInJSON(v map[string]any, depth int) func(string) string {
+// findZtunnelEntry finds a ztunnel log entry in the JSON object v, in which a
+// collector may have nested it. It returns a function that looks up the entry's
+// fields by name, or nil if there is no entry. Log stores may convert dotted
+// names to nested objects, or replace the dots with underscores.
+func findZtunnelEntry(v map[string]any, depth int) func(string) string {
 	if _, ok := v["direction"]; ok {
 		field := func(name string) string {
 			first, rest, _ := strings.Cut(name, ".")
@@ -44,7 +44,7 @@ func findZtunnelLogEntryInJSON(v map[string]any, depth int) func(string) string 
 	}
 	for _, value := range v {
 		if inner, ok := value.(map[string]any); ok && depth < 3 {
-			if field := findZtunnelLogEntryInJSON(inner, depth+1); field != nil {
+			if field := findZtunnelEntry(inner, depth+1); field != nil {
 				return field
 			}
 		}
@@ -73,7 +73,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 		return 0
 	}
 	e := LogEntry{
-		loggedByDestinationProxy: true, protocolUnknown: true,
+		atDestination: true, protocolUnknown: true,
 		WasDenied: strings.Contains(field("error"), "policy rejection"),
 	}
 	e.setField(fieldIdentity, field("src.identity"))
@@ -90,7 +90,7 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 	if pod, namespace := field("dst.workload"), field("dst.namespace"); pod != "" && namespace != "" {
 		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: namespace, Name: pod}
 	}
-	if !e.fillDerivedFieldsAndValidate() {
+	if !e.finish() {
 		return 0
 	}
 	return r.emitEntry(&e, onEntry)

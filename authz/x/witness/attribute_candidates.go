@@ -11,14 +11,14 @@ import (
 
 // Values that no policy is likely to contain.
 const (
-	nonMatchingName           = "elsewhere"
-	nonMatchingServiceAccount = "somebody"
-	nonMatchingValue          = "other"
+	nonMatchingName  = "elsewhere"
+	otherAccount     = "somebody"
+	nonMatchingValue = "other"
 )
 
 // Stranger returns an identity in trustDomain that no policy is likely to name.
 func Stranger(trustDomain string) string {
-	return spiffeIdentity{trustDomain, nonMatchingName, nonMatchingServiceAccount}.String()
+	return spiffeIdentity{trustDomain, nonMatchingName, otherAccount}.String()
 }
 
 // candidateValues returns the values that test requests should try for the
@@ -26,28 +26,28 @@ func Stranger(trustDomain string) string {
 // values in the given policy constraints. Constraints on other attributes are
 // ignored.
 func candidateValues(
-	d dnf.RequestAttribute, constraints []dnf.AttributeConstraint, trustDomain string, issuers []string,
-) []candidateAttributeValue {
-	var own []dnf.AttributeConstraint
+	d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
+) []candidate {
+	var own []dnf.Constraint
 	for _, t := range constraints {
 		if t.Attribute == d {
 			own = append(own, t)
 		}
 	}
-	var out []candidateAttributeValue
+	var out []candidate
 	switch d.Kind {
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
 	case dnf.Method:
-		out = append(stringCandidates("GET", "POST"), matchingAndNearMissValues(own, nil)...)
+		out = append(stringCandidates("GET", "POST"), testValues(own, nil)...)
 	case dnf.Host:
-		out = matchingAndNearMissValues(own, hostVariants)
+		out = testValues(own, hostVariants)
 		out = append(out, stringCandidates(nonMatchingName+".example")...)
 	case dnf.Path:
-		out = matchingAndNearMissValues(own, generatePathBypassVariants)
+		out = testValues(own, generatePathBypassVariants)
 		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidateAttributeValue) bool {
+		out = slices.DeleteFunc(out, func(v candidate) bool {
 			return !strings.HasPrefix(v.stringValue, "/")
 		})
 	case dnf.Port:
@@ -57,26 +57,25 @@ func candidateValues(
 	case dnf.Token:
 		out = tokenCandidates(own, issuers)
 	case dnf.Claim, dnf.Metadata:
-		for _, v := range matchingAndNearMissValues(own, nil) {
+		for _, v := range testValues(own, nil) {
 			// Metadata notation for a list element.
 			if strings.HasPrefix(v.stringValue, "[") && strings.HasSuffix(v.stringValue, "]") {
 				v.stringValue = strings.Trim(v.stringValue, "[]")
 			}
-			out = append(out, v, candidateAttributeValue{structuredValue: []any{v.stringValue}},
-				candidateAttributeValue{structuredValue: []any{nonMatchingValue, v.stringValue}})
+			out = append(out, v, candidate{structuredValue: []any{v.stringValue}},
+				candidate{structuredValue: []any{nonMatchingValue, v.stringValue}})
 		}
-		out = append(out, candidateAttributeValue{stringValue: nonMatchingValue},
-			candidateAttributeValue{attributeAbsent: true})
+		out = append(out, candidate{stringValue: nonMatchingValue}, candidate{attributeAbsent: true})
 	default:
-		out = append(matchingAndNearMissValues(own, nil), candidateAttributeValue{stringValue: nonMatchingValue},
-			candidateAttributeValue{attributeAbsent: true})
+		out = append(testValues(own, nil), candidate{stringValue: nonMatchingValue},
+			candidate{attributeAbsent: true})
 	}
 	return dedupeCandidates(out)
 }
 
-// collectIncludedAndExcludedValues returns all values of the given constraints,
-// with the positive values first.
-func collectIncludedAndExcludedValues(constraints []dnf.AttributeConstraint) []string {
+// collectValues returns all values of the given constraints, with the positive
+// values first.
+func collectValues(constraints []dnf.Constraint) []string {
 	var out []string
 	for _, t := range constraints {
 		out = append(out, t.Values...)
@@ -87,15 +86,13 @@ func collectIncludedAndExcludedValues(constraints []dnf.AttributeConstraint) []s
 	return out
 }
 
-// matchingAndNearMissValues returns test values for one request attribute. The
-// first values match the patterns in constraints, and the remaining values
-// differ from them only slightly, to test the patterns' boundaries. The
-// optional callback extraVariants returns more variants of a value, such as
-// other spellings of a path.
-func matchingAndNearMissValues(
-	constraints []dnf.AttributeConstraint, extraVariants func(string) []string,
-) []candidateAttributeValue {
-	all := collectIncludedAndExcludedValues(constraints)
+// testValues returns test values for one request attribute. The first values
+// match the patterns in constraints, and the remaining values differ from them
+// only slightly, to test the patterns' boundaries. The optional callback
+// extraVariants returns more variants of a value, such as other spellings of a
+// path.
+func testValues(constraints []dnf.Constraint, extraVariants func(string) []string) []candidate {
+	all := collectValues(constraints)
 	var plain, edges []string
 	for _, c := range all {
 		plain = append(plain, exampleStringsForPattern(c)...)
@@ -204,9 +201,9 @@ func generatePathBypassVariants(p string) []string {
 
 func upperHex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func portCandidates(constraints []dnf.AttributeConstraint) []candidateAttributeValue {
-	var out []candidateAttributeValue
-	for _, c := range collectIncludedAndExcludedValues(constraints) {
+func portCandidates(constraints []dnf.Constraint) []candidate {
+	var out []candidate
+	for _, c := range collectValues(constraints) {
 		n, err := strconv.Atoi(c)
 		if err != nil {
 			continue
@@ -223,14 +220,14 @@ func portCandidates(constraints []dnf.AttributeConstraint) []candidateAttributeV
 
 // addressCandidates returns the first and last address of each range in the
 // given constraints, and the adjacent addresses outside the range.
-func addressCandidates(constraints []dnf.AttributeConstraint) []candidateAttributeValue {
-	var out []candidateAttributeValue
+func addressCandidates(constraints []dnf.Constraint) []candidate {
+	var out []candidate
 	add := func(a netip.Addr) {
 		if a.IsValid() {
 			out = append(out, stringCandidates(a.String())...)
 		}
 	}
-	for _, c := range collectIncludedAndExcludedValues(constraints) {
+	for _, c := range collectValues(constraints) {
 		p, err := netip.ParsePrefix(c)
 		if err != nil {
 			a, err := netip.ParseAddr(c)

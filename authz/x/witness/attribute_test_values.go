@@ -10,33 +10,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A candidateAttributeValue is a value that the test request generator tries
-// for one request attribute, such as a path. Most attributes use only
-// stringValue. Tokens, claims and metadata can use the other fields.
-type candidateAttributeValue struct {
+// A candidate is a value that the test request generator tries for one request
+// attribute, such as a path. Most attributes use only stringValue. Tokens,
+// claims and metadata can use the other fields.
+type candidate struct {
 	stringValue     string
 	attributeAbsent bool
 	structuredValue any // non-string claim or metadata value
-	jwtPrincipal    jwtIssuerAndSubject
+	jwtPrincipal    jwtPrincipal
 	dedupeKey       string // equality key; set by dedupeCandidates
 }
 
-// A jwtIssuerAndSubject is the issuer and subject of a JWT.
-type jwtIssuerAndSubject struct{ issuer, subject string }
+// A jwtPrincipal is the issuer and subject of a JWT.
+type jwtPrincipal struct{ issuer, subject string }
 
-func stringCandidates(list ...string) []candidateAttributeValue {
-	var out []candidateAttributeValue
+func stringCandidates(list ...string) []candidate {
+	var out []candidate
 	for _, s := range list {
-		out = append(out, candidateAttributeValue{stringValue: s})
+		out = append(out, candidate{stringValue: s})
 	}
 	return out
 }
 
 // dedupeCandidates returns the given candidate values without duplicates, and
 // sets the dedupeKey of each.
-func dedupeCandidates(list []candidateAttributeValue) []candidateAttributeValue {
+func dedupeCandidates(list []candidate) []candidate {
 	seen := map[string]bool{}
-	var out []candidateAttributeValue
+	var out []candidate
 	for _, v := range list {
 		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.attributeAbsent, v.stringValue, v.structuredValue,
 			v.jwtPrincipal); !seen[v.dedupeKey] {
@@ -49,7 +49,7 @@ func dedupeCandidates(list []candidateAttributeValue) []candidateAttributeValue 
 
 // setQueryAttribute sets the request attribute d of q to v. It copies the maps
 // and slices that it changes, so that queries never share mutable state.
-func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateAttributeValue) {
+func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidate) {
 	switch d.Kind {
 	case dnf.Source:
 		q.ClientIdentity = v.stringValue
@@ -79,17 +79,17 @@ func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateAttrib
 			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.stringValue})
 		}
 	case dnf.Token:
-		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"iss"}, v.jwtPrincipal.issuer, v.attributeAbsent)
-		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"sub"}, v.jwtPrincipal.subject, v.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, []string{"iss"}, v.jwtPrincipal.issuer, v.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, []string{"sub"}, v.jwtPrincipal.subject, v.attributeAbsent)
 	case dnf.Claim:
-		q.Claims = copyMapWithValueAtPath(q.Claims, strings.Split(d.Name, "]["), v.claimOrMetadataValue(), v.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, strings.Split(d.Name, "]["), v.metadataValue(), v.attributeAbsent)
 	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = copyMapWithValueAtPath(m[filter], []string{key}, v.claimOrMetadataValue(),
+		if m[filter] = withValueAt(m[filter], []string{key}, v.metadataValue(),
 			v.attributeAbsent); m[filter] == nil {
 			delete(m, filter)
 		}
@@ -99,17 +99,16 @@ func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidateAttrib
 	}
 }
 
-func (v candidateAttributeValue) claimOrMetadataValue() any {
+func (v candidate) metadataValue() any {
 	if v.structuredValue != nil {
 		return v.structuredValue
 	}
 	return v.stringValue
 }
 
-// copyMapWithValueAtPath returns a copy of the nested maps m in which the key
-// path is set to v, or is removed if absent is true. It returns nil if the
-// result is empty.
-func copyMapWithValueAtPath(m map[string]any, path []string, v any, absent bool) map[string]any {
+// withValueAt returns a copy of the nested maps m in which the key path is set
+// to v, or is removed if absent is true. It returns nil if the result is empty.
+func withValueAt(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
 	for k, old := range m {
 		out[k] = old
@@ -117,7 +116,7 @@ func copyMapWithValueAtPath(m map[string]any, path []string, v any, absent bool)
 	switch {
 	case len(path) > 1:
 		inner, _ := m[path[0]].(map[string]any)
-		if inner = copyMapWithValueAtPath(inner, path[1:], v, absent); inner != nil {
+		if inner = withValueAt(inner, path[1:], v, absent); inner != nil {
 			out[path[0]] = inner
 		} else {
 			delete(out, path[0])

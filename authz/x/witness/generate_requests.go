@@ -7,42 +7,41 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxAllowRulesToPairWithDenyRule is the number of ALLOW rules that the request
-// generator pairs thoroughly with each DENY or other non-ALLOW rule.
+// maxPairedAllowRules is the number of ALLOW rules that the request generator
+// pairs thoroughly with each DENY or other non-ALLOW rule.
 //
 // A DENY rule only changes the decision for requests that an ALLOW rule also
 // matches, so test requests must match both rules. For the first pairs, up to
 // this limit, the generator also creates variations of each request. The
 // remaining pairs are tried later, without variations. Each combination of
 // "from" and "to" entries counts as one rule.
-const maxAllowRulesToPairWithDenyRule = 8
+const maxPairedAllowRules = 8
 
 // maxRuleEvaluations limits how often the request generator evaluates a
 // candidate request against a rule, so that it finishes within seconds even for
 // thousands of rules.
 const maxRuleEvaluations = 1_500_000
 
-// estimatedEvaluationsPerRulePair is the estimated number of rule evaluations
-// needed to build a test request that matches two given rules. Each attempt is
-// charged this amount against the generator's limit, maxRuleEvaluations.
-const estimatedEvaluationsPerRulePair = 10
+// evaluationsPerPair is the estimated number of rule evaluations needed to
+// build a test request that matches two given rules. Each attempt is charged
+// this amount against the generator's limit, maxRuleEvaluations.
+const evaluationsPerPair = 10
 
 // generateQueries generates the test requests that exercise the policies and
 // adds them to s.result, starting with the most important ones.
 func (s *requestGenerator) generateQueries() {
-	s.addRequestIfNewAndValid(s.defaultQuery)
+	s.addRequest(s.defaultQuery)
 	baseQueries := make([][]query.Query, len(s.compiledRules))
 	for i, p := range s.compiledRules {
-		base, ok := s.requestMatchingAllRules(p)
+		base, ok := s.matchingRequest(p)
 		if !ok || !s.queryMatches(p.wholeRuleMatcher, &base) {
-			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest,
-				p.Location())
+			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, p.Location())
 			continue
 		}
 		baseQueries[i] = s.buildSeedRequestsForRule(p, base)
 		matched := false
 		for _, q := range baseQueries[i] {
-			matched = s.addRequestIfNewAndValid(q) || matched
+			matched = s.addRequest(q) || matched
 		}
 		if matched {
 			s.result.Coverage.MatchedRuleBranches++
@@ -52,7 +51,7 @@ func (s *requestGenerator) generateQueries() {
 	for i, p := range s.compiledRules {
 		for _, x := range p.attributeMatchers {
 			if len(baseQueries[i]) > 0 {
-				s.addRequestsVaryingOneAttribute(baseQueries[i][:1], x.attribute,
+				s.addVariations(baseQueries[i][:1], x.attribute,
 					x.matchingTestValues[:min(len(x.matchingTestValues), x.numIncludedValues)])
 			}
 		}
@@ -62,16 +61,16 @@ func (s *requestGenerator) generateQueries() {
 	}
 	for i, p := range s.compiledRules {
 		for _, x := range p.attributeMatchers {
-			s.addRequestsVaryingOneAttribute(baseQueries[i], x.attribute, x.candidateValues)
+			s.addVariations(baseQueries[i], x.attribute, x.candidateValues)
 		}
 	}
-	s.addRequestForEachRulePair()
+	s.addRulePairs()
 	s.addRequestsMixingRuleValues(baseQueries)
 }
 
-// requestMatchingAllRules returns a test request that matches all of the given
-// policy rules. It returns false if it cannot find one.
-func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPolicyRule) (query.Query, bool) {
+// matchingRequest returns a test request that matches all of the given policy
+// rules. It returns false if it cannot find one.
+func (s *requestGenerator) matchingRequest(alternatives ...*compiledRule) (query.Query, bool) {
 	q := s.defaultQuery
 	for _, p := range alternatives {
 		for _, x := range p.attributeMatchers {
@@ -89,18 +88,18 @@ func (s *requestGenerator) requestMatchingAllRules(alternatives ...*compiledPoli
 // that all of the given policy rules accept. It returns nil if there are no
 // such values or if no rule tests d.
 func (s *requestGenerator) findValuesMatchingAllRules(
-	d dnf.RequestAttribute, alternatives []*compiledPolicyRule,
-) []candidateAttributeValue {
-	var out []candidateAttributeValue
+	d dnf.RequestAttribute, alternatives []*compiledRule,
+) []candidate {
+	var out []candidate
 	for i, p := range alternatives {
-		x := p.matcherForRequestAttribute(d)
+		x := p.matcherFor(d)
 		if x == nil {
 			continue
 		}
 		for _, v := range x.matchingTestValues {
 			ok := true
 			for j, other := range alternatives {
-				if y := other.matcherForRequestAttribute(d); j != i && y != nil && !s.candidateValueMatchesRule(y, v) {
+				if y := other.matcherFor(d); j != i && y != nil && !s.matchesRule(y, v) {
 					ok = false
 				}
 			}
@@ -120,7 +119,7 @@ func (s *requestGenerator) findValuesMatchingAllRules(
 // found. If p is an ALLOW rule, one request matches no other rule, and one
 // matches only ALLOW rules. For other actions, one request matches no other
 // non-ALLOW rule, and the rest match both p and an ALLOW rule.
-func (s *requestGenerator) buildSeedRequestsForRule(p *compiledPolicyRule, base query.Query) []query.Query {
+func (s *requestGenerator) buildSeedRequestsForRule(p *compiledRule, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
 		if ok {
@@ -128,21 +127,18 @@ func (s *requestGenerator) buildSeedRequestsForRule(p *compiledPolicyRule, base 
 		}
 	}
 	if p.isAllow() {
-		add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
-			func(*compiledPolicyRule) bool { return true }))
-		add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
-			func(o *compiledPolicyRule) bool { return !o.isAllow() }))
+		add(s.missOtherRules(base, []*compiledRule{p}, func(*compiledRule) bool { return true }))
+		add(s.missOtherRules(base, []*compiledRule{p}, func(o *compiledRule) bool { return !o.isAllow() }))
 		return append(out, base)
 	}
-	add(s.mutateRequestToMissOtherRules(base, []*compiledPolicyRule{p},
-		func(o *compiledPolicyRule) bool { return !o.isAllow() }))
+	add(s.missOtherRules(base, []*compiledRule{p}, func(o *compiledRule) bool { return !o.isAllow() }))
 	for _, o := range s.compiledRules {
-		if !o.isAllow() || len(out) > maxAllowRulesToPairWithDenyRule {
+		if !o.isAllow() || len(out) > maxPairedAllowRules {
 			continue
 		}
-		if both, ok := s.requestMatchingAllRules(p, o); ok {
-			alone, clear := s.mutateRequestToMissOtherRules(both, []*compiledPolicyRule{p, o},
-				func(o *compiledPolicyRule) bool { return !o.isAllow() })
+		if both, ok := s.matchingRequest(p, o); ok {
+			alone, clear := s.missOtherRules(both, []*compiledRule{p, o},
+				func(o *compiledRule) bool { return !o.isAllow() })
 			add(alone, clear)
 			add(both, !clear)
 		}
@@ -150,18 +146,18 @@ func (s *requestGenerator) buildSeedRequestsForRule(p *compiledPolicyRule, base 
 	return append(out, base)
 }
 
-func (p *compiledPolicyRule) isAllow() bool {
+func (p *compiledRule) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// mutateRequestToMissOtherRules returns a variant of the test request q that
-// matches the rules in mustMatch but avoids other rules. The callback
-// shouldAvoid selects the rules that must not match.
+// missOtherRules returns a variant of the test request q that matches the rules
+// in mustMatch but avoids other rules. The callback shouldAvoid selects the
+// rules that must not match.
 //
 // A change that avoids one rule can make another rule match, so the function
 // repeats for up to three rounds. It returns false if it does not succeed.
-func (s *requestGenerator) mutateRequestToMissOtherRules(
-	q query.Query, mustMatch []*compiledPolicyRule, shouldAvoid func(*compiledPolicyRule) bool,
+func (s *requestGenerator) missOtherRules(
+	q query.Query, mustMatch []*compiledRule, shouldAvoid func(*compiledRule) bool,
 ) (query.Query, bool) {
 	for range 3 {
 		clear := true
@@ -199,9 +195,7 @@ func (s *requestGenerator) tryCountRuleEvaluation() bool {
 // by changing one attribute, such as the path. The request must still match
 // every rule in mustMatch. If no single change achieves both, q is left
 // unchanged.
-func (s *requestGenerator) mutateToAvoidMatch(
-	q *query.Query, o *compiledPolicyRule, mustMatch []*compiledPolicyRule,
-) {
+func (s *requestGenerator) mutateToAvoidMatch(q *query.Query, o *compiledRule, mustMatch []*compiledRule) {
 	for _, x := range o.attributeMatchers {
 		values := s.findValuesMatchingAllRules(x.attribute, mustMatch)
 		if values == nil {
@@ -211,7 +205,7 @@ func (s *requestGenerator) mutateToAvoidMatch(
 			values = x.candidateValues
 		}
 		for _, v := range values {
-			if !s.candidateValueMatchesRule(x, v) {
+			if !s.matchesRule(x, v) {
 				setQueryAttribute(q, x.attribute, v)
 				return
 			}
@@ -219,16 +213,16 @@ func (s *requestGenerator) mutateToAvoidMatch(
 	}
 }
 
-func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledPolicyRule) bool {
+func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledRule) bool {
 	for _, p := range mustMatch {
-		if p.matcherForRequestAttribute(d) != nil {
+		if p.matcherFor(d) != nil {
 			return false
 		}
 	}
 	return true
 }
 
-func isRuleInList(p *compiledPolicyRule, list []*compiledPolicyRule) bool {
+func isRuleInList(p *compiledRule, list []*compiledRule) bool {
 	for _, o := range list {
 		if o == p {
 			return true
@@ -241,7 +235,7 @@ func isRuleInList(p *compiledPolicyRule, list []*compiledPolicyRule) bool {
 // one field. For example, a request may have the right client and method but
 // the wrong path. For each field of the rule, it copies the matching requests
 // in baseQueries and changes them to violate only that field.
-func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQueries []query.Query) {
+func (s *requestGenerator) addNearMissRequests(p *compiledRule, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
 	}
@@ -249,7 +243,7 @@ func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQuerie
 		for i := range x.matcherPerValueList {
 			for _, v := range x.candidateValues {
 				if s.valueFailsOnlyGivenClause(x, i, v) {
-					s.addRequestsVaryingOneAttribute(baseQueries, x.attribute, []candidateAttributeValue{v})
+					s.addVariations(baseQueries, x.attribute, []candidate{v})
 					s.result.Coverage.ClausesTestedInIsolation++
 					break
 				}
@@ -258,9 +252,7 @@ func (s *requestGenerator) addNearMissRequests(p *compiledPolicyRule, baseQuerie
 	}
 }
 
-func (s *requestGenerator) valueFailsOnlyGivenClause(
-	x *singleAttributeMatcher, clause int, v candidateAttributeValue,
-) bool {
+func (s *requestGenerator) valueFailsOnlyGivenClause(x *singleAttributeMatcher, clause int, v candidate) bool {
 	for i, m := range x.matcherPerValueList {
 		if s.valueMatches(m, x.attribute, v) != (i != clause) {
 			return false
@@ -269,42 +261,38 @@ func (s *requestGenerator) valueFailsOnlyGivenClause(
 	return true
 }
 
-// addRequestsVaryingOneAttribute adds modified copies of queries to the
-// generated test requests. In each copy, the request attribute d, such as the
-// path, is set to one of values. Every combination of a query and a value is
-// added.
-func (s *requestGenerator) addRequestsVaryingOneAttribute(
-	queries []query.Query, d dnf.RequestAttribute, values []candidateAttributeValue,
-) {
+// addVariations adds modified copies of queries to the generated test requests.
+// In each copy, the request attribute d, such as the path, is set to one of
+// values. Every combination of a query and a value is added.
+func (s *requestGenerator) addVariations(queries []query.Query, d dnf.RequestAttribute, values []candidate) {
 	for _, q := range queries {
 		for _, v := range values {
 			next := q
 			setQueryAttribute(&next, d, v)
-			if !s.addRequestIfNewAndValid(next) {
+			if !s.addRequest(next) {
 				return
 			}
 		}
 	}
 }
 
-// addRequestForEachRulePair generates one test request for every two policy
-// rules that can match the same request. The generated request matches both
-// rules.
-func (s *requestGenerator) addRequestForEachRulePair() {
+// addRulePairs generates one test request for every two policy rules that can
+// match the same request. The generated request matches both rules.
+func (s *requestGenerator) addRulePairs() {
 	for i, p := range s.compiledRules {
 		for _, o := range s.compiledRules[:i] {
-			if s.ruleEvaluationCount += estimatedEvaluationsPerRulePair; !s.tryCountRuleEvaluation() {
+			if s.ruleEvaluationCount += evaluationsPerPair; !s.tryCountRuleEvaluation() {
 				return
 			}
-			both, ok := s.requestMatchingAllRules(p, o)
+			both, ok := s.matchingRequest(p, o)
 			if !ok {
 				continue
 			}
-			if alone, clear := s.mutateRequestToMissOtherRules(both, []*compiledPolicyRule{p, o},
-				func(o *compiledPolicyRule) bool { return !o.isAllow() }); clear {
+			if alone, clear := s.missOtherRules(both, []*compiledRule{p, o},
+				func(o *compiledRule) bool { return !o.isAllow() }); clear {
 				both = alone
 			}
-			if !s.addRequestIfNewAndValid(both) {
+			if !s.addRequest(both) {
 				return
 			}
 		}
@@ -318,15 +306,15 @@ func (s *requestGenerator) addRequestForEachRulePair() {
 // first request of each rule, and replaces one attribute at a time with each
 // value that any rule uses for that attribute.
 func (s *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
-	for _, d := range s.attributesTestedByRules {
+	for _, d := range s.testedAttributes {
 		if len(s.result.Queries) >= s.options.MaxRequests {
 			s.result.Coverage.SearchLimitReached = true
 			return
 		}
-		values := s.candidatesForAttribute(d, s.ruleConstraintsByAttribute[d])
+		values := s.candidatesForAttribute(d, s.constraints[d])
 		for _, list := range baseQueries {
 			if len(list) > 0 {
-				s.addRequestsVaryingOneAttribute(list[:1], d, values)
+				s.addVariations(list[:1], d, values)
 			}
 		}
 	}

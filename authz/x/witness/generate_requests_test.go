@@ -53,7 +53,7 @@ func compileChain(t testing.TB, p []istio.Policy) authz.Chain {
 
 func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.GeneratedRequests {
 	t.Helper()
-	o.MeshAndProtocolSettings.Objects = cartTarget.Objects
+	o.Settings.Objects = cartTarget.Objects
 	found, err := witness.Generate(p, o)
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 	c := found.Coverage
 	if c.TotalRuleBranches != 8 || c.MatchedRuleBranches != 8 ||
 		c.ClausesTestedInIsolation != c.ClauseCount ||
-		c.SearchLimitReached || len(c.RulesWithoutMatchingRequest) > 0 {
+		c.SearchLimitReached || len(c.Unmatched) > 0 {
 		t.Errorf("coverage = %+v, want all 8 branches matched and every clause tested within the search limit", c)
 	}
 	allowed := 0
@@ -110,21 +110,21 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 }
 
 // TestUnmatchableRulesAreListed verifies that the generator reports the rules
-// for which no matching request exists, in
-// PolicyRuleCoverage.RulesWithoutMatchingRequest. It covers a rule that
-// contradicts itself, and a rule that tests HTTP attributes on a TCP port.
+// for which no matching request exists, in PolicyRuleCoverage.Unmatched. It
+// covers a rule that contradicts itself, and a rule that tests HTTP attributes
+// on a TCP port.
 func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
 	if got := mustGenerate(t, p,
-		witness.Options{}).Coverage.RulesWithoutMatchingRequest; !slices.Equal(got,
+		witness.Options{}).Coverage.Unmatched; !slices.Equal(got,
 		[]string{"shop/p0 rules[0] to[0]"}) {
-		t.Errorf("RulesWithoutMatchingRequest = %q, want only shop/p0 rules[0] to[0]", got)
+		t.Errorf("Unmatched = %q, want only shop/p0 rules[0] to[0]", got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
-	found := mustGenerate(t, p, witness.Options{MeshAndProtocolSettings: istio.Target{TCP: true}})
-	if got := found.Coverage.RulesWithoutMatchingRequest; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
-		t.Errorf("RulesWithoutMatchingRequest = %q, want only shop/p0 rules[0] to[0]", got)
+	found := mustGenerate(t, p, witness.Options{Settings: istio.Target{TCP: true}})
+	if got := found.Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+		t.Errorf("Unmatched = %q, want only shop/p0 rules[0] to[0]", got)
 	}
 	for _, q := range found.Queries {
 		if !q.IsTCPConnection || q.Method != "" {

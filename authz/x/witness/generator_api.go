@@ -45,10 +45,10 @@ const DefaultMaxRequests = 100_000
 
 // Options configures [Generate].
 type Options struct {
-	// MeshAndProtocolSettings determines how policies are compiled: it supplies
-	// the trust domains, and its TCP field selects connections instead of
-	// requests. Its objects are ignored, because all given policies are used.
-	MeshAndProtocolSettings istio.Target
+	// Settings determines how policies are compiled: it supplies the trust
+	// domains, and its TCP field selects connections instead of requests. Its
+	// objects are ignored, because all given policies are used.
+	Settings istio.Target
 	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
 	// RequestTemplate provides the request attributes that no policy
@@ -88,10 +88,10 @@ type PolicyRuleCoverage struct {
 	// generated that fails only that clause.
 	ClauseCount              int `json:"clauses"`
 	ClausesTestedInIsolation int `json:"isolated"`
-	// RulesWithoutMatchingRequest lists the alternatives for which no matching
-	// request was found, because they are contradictory or use attributes that
-	// a TCP connection does not have.
-	RulesWithoutMatchingRequest []string `json:"unmatched,omitempty"`
+	// Unmatched lists the alternatives for which no matching request was found,
+	// because they are contradictory or use attributes that a TCP connection
+	// does not have.
+	Unmatched []string `json:"unmatched,omitempty"`
 	// SearchLimitReached is true if a limit was reached before the search was
 	// complete.
 	SearchLimitReached bool `json:"truncated,omitempty"`

@@ -23,7 +23,7 @@ const maxCandidatesPerSPIFFEIDPart = 6
 // identityCandidates returns the client identities to try: the principals in
 // the given constraints, near misses of them, and every combination of the
 // trust domains, namespaces and service accounts that the constraints contain.
-func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain string) []candidateAttributeValue {
+func identityCandidates(constraints []dnf.Constraint, trustDomain string) []candidate {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
 		if s != "" && !strings.Contains(s, "/") && len(*list) < maxCandidatesPerSPIFFEIDPart &&
@@ -61,7 +61,7 @@ func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain strin
 	}
 	add(&domains, trustDomain)
 	namespaces = append(namespaces, nonMatchingName)
-	accounts = append(accounts, nonMatchingServiceAccount)
+	accounts = append(accounts, otherAccount)
 	out := stringCandidates(exact...)
 	for _, d := range domains {
 		for _, n := range namespaces {
@@ -78,30 +78,30 @@ func identityCandidates(constraints []dnf.AttributeConstraint, trustDomain strin
 		out = append(out, stringCandidates(nearMissStrings(p)...)...)
 	}
 	for _, n := range namespaces {
-		out = append(out, stringCandidates(spiffeIdentity{trustDomain, n + "x", nonMatchingServiceAccount}.String(),
-			spiffeIdentity{trustDomain, "x" + n, nonMatchingServiceAccount}.String())...)
+		out = append(out, stringCandidates(spiffeIdentity{trustDomain, n + "x", otherAccount}.String(),
+			spiffeIdentity{trustDomain, "x" + n, otherAccount}.String())...)
 	}
 	out = append(out,
 		stringCandidates(spiffeIdentity{
-			nonMatchingValue + ".example", nonMatchingName, nonMatchingServiceAccount,
+			nonMatchingValue + ".example", nonMatchingName, otherAccount,
 		}.String())...)
-	return append(out, candidateAttributeValue{attributeAbsent: true}) // no identity
+	return append(out, candidate{attributeAbsent: true}) // no identity
 }
 
 // flattenToFieldValuePairs flattens the policy fields in constraints into pairs
 // of a field name and a value, such as ("namespaces", "shop"). The required
 // values of all fields are listed first, followed by the excluded values from
 // fields such as notNamespaces.
-func flattenToFieldValuePairs(constraints []dnf.AttributeConstraint) []struct{ name, value string } {
+func flattenToFieldValuePairs(constraints []dnf.Constraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range constraints {
 		for _, v := range t.Values {
-			out = append(out, struct{ name, value string }{t.FieldOrConditionName, v})
+			out = append(out, struct{ name, value string }{t.Name, v})
 		}
 	}
 	for _, t := range constraints {
 		for _, v := range t.NotValues {
-			out = append(out, struct{ name, value string }{t.FieldOrConditionName, v})
+			out = append(out, struct{ name, value string }{t.Name, v})
 		}
 	}
 	return out
@@ -112,7 +112,7 @@ func flattenToFieldValuePairs(constraints []dnf.AttributeConstraint) []struct{ n
 func matchingPrincipals(c, trustDomain string) []string {
 	switch {
 	case c == "*":
-		return []string{spiffeIdentity{trustDomain, nonMatchingName, nonMatchingServiceAccount}.String()}
+		return []string{spiffeIdentity{trustDomain, nonMatchingName, otherAccount}.String()}
 	case strings.HasPrefix(c, "*"):
 		rest := strings.TrimPrefix(c[1:], "/")
 		for _, head := range []string{
@@ -127,10 +127,10 @@ func matchingPrincipals(c, trustDomain string) []string {
 	case strings.HasSuffix(c, "*"):
 		head := c[:len(c)-1]
 		for _, tail := range []string{
-			"", "x", "/sa/" + nonMatchingServiceAccount, "sa/" + nonMatchingServiceAccount, nonMatchingServiceAccount,
-			"/ns/" + nonMatchingName + "/sa/" + nonMatchingServiceAccount,
-			"ns/" + nonMatchingName + "/sa/" + nonMatchingServiceAccount,
-			nonMatchingName + "/sa/" + nonMatchingServiceAccount,
+			"", "x", "/sa/" + otherAccount, "sa/" + otherAccount, otherAccount,
+			"/ns/" + nonMatchingName + "/sa/" + otherAccount,
+			"ns/" + nonMatchingName + "/sa/" + otherAccount,
+			nonMatchingName + "/sa/" + otherAccount,
 		} {
 			if _, ok := parseIdentity(head + tail); ok {
 				return []string{head + tail}
@@ -153,9 +153,9 @@ func parseIdentity(s string) (spiffeIdentity, bool) {
 // issuer and subject. It includes the issuers and subjects that the policy
 // fields in constraints mention, mixed with each other and with unrelated
 // values. It also includes the case of no token.
-func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []candidateAttributeValue {
+func tokenCandidates(constraints []dnf.Constraint, known []string) []candidate {
 	issuers, subjects := slices.Clone(known), []string(nil)
-	var out []candidateAttributeValue
+	var out []candidate
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
 			if len(*list) < maxCandidatesPerSPIFFEIDPart && !slices.Contains(*list, s) {
@@ -164,7 +164,7 @@ func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []ca
 		}
 	}
 	token := func(issuer, subject string) {
-		out = append(out, candidateAttributeValue{jwtPrincipal: jwtIssuerAndSubject{issuer, subject}})
+		out = append(out, candidate{jwtPrincipal: jwtPrincipal{issuer, subject}})
 	}
 	for _, c := range flattenToFieldValuePairs(constraints) {
 		switch {
@@ -190,11 +190,11 @@ func tokenCandidates(constraints []dnf.AttributeConstraint, known []string) []ca
 		}
 	}
 	add(&issuers, "https://"+nonMatchingValue+".example")
-	add(&subjects, nonMatchingServiceAccount)
+	add(&subjects, otherAccount)
 	for _, iss := range issuers {
 		for _, sub := range subjects {
 			token(iss, sub)
 		}
 	}
-	return append(out, candidateAttributeValue{attributeAbsent: true})
+	return append(out, candidate{attributeAbsent: true})
 }

@@ -16,12 +16,12 @@ import (
 // for test requests that exercise a set of policies.
 type requestGenerator struct {
 	options       Options
-	compiledRules []*compiledPolicyRule
+	compiledRules []*compiledRule
 	defaultQuery  query.Query
-	// attributesTestedByRules lists the dimensions that any alternative
-	// constrains. The map constraints holds all constraints on each of them.
-	attributesTestedByRules    []dnf.RequestAttribute
-	ruleConstraintsByAttribute map[dnf.RequestAttribute][]dnf.AttributeConstraint
+	// testedAttributes lists the dimensions that any alternative constrains.
+	// The map constraints holds all constraints on each of them.
+	testedAttributes []dnf.RequestAttribute
+	constraints      map[dnf.RequestAttribute][]dnf.Constraint
 
 	result              GeneratedRequests
 	seenQueries         map[string]bool
@@ -29,15 +29,15 @@ type requestGenerator struct {
 	ruleEvaluationCount int // see maxRuleEvaluations
 }
 
-// maxAttemptsPerGeneratedRequest stops the test request generator if it keeps
-// producing duplicates, which happens when many rules are combined. The
-// generator stops after maxAttemptsPerGeneratedRequest * Options.MaxRequests
-// attempts, even if it has found fewer than MaxRequests distinct requests.
-const maxAttemptsPerGeneratedRequest = 3
+// maxAttempts stops the test request generator if it keeps producing
+// duplicates, which happens when many rules are combined. The generator stops
+// after maxAttempts * Options.MaxRequests attempts, even if it has found fewer
+// than MaxRequests distinct requests.
+const maxAttempts = 3
 
-// A compiledPolicyRule is one combination of a policy rule's "from" and "to"
-// entries, together with the compiled matchers that test requests against it.
-type compiledPolicyRule struct {
+// A compiledRule is one combination of a policy rule's "from" and "to" entries,
+// together with the compiled matchers that test requests against it.
+type compiledRule struct {
 	dnf.ExpandedRule
 	wholeRuleMatcher  dnf.Matcher
 	attributeMatchers []*singleAttributeMatcher
@@ -50,18 +50,18 @@ type compiledPolicyRule struct {
 type singleAttributeMatcher struct {
 	attribute           dnf.RequestAttribute
 	combinedMatcher     dnf.Matcher
-	matcherPerValueList []dnf.Matcher             // one per values or notValues list
-	candidateValues     []candidateAttributeValue // derived from the constraints' constants
-	matchingTestValues  []candidateAttributeValue // the candidates that match
-	numIncludedValues   int                       // number of positive values
-	// Match results by candidateAttributeValue.dedupeKey.
+	matcherPerValueList []dnf.Matcher // one per values or notValues list
+	candidateValues     []candidate   // derived from the constraints' constants
+	matchingTestValues  []candidate   // the candidates that match
+	numIncludedValues   int           // number of positive values
+	// Match results by candidate.dedupeKey.
 	matchResultCache map[string]bool
 }
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
 	s := &requestGenerator{
 		options: o, seenQueries: map[string]bool{},
-		ruleConstraintsByAttribute: map[dnf.RequestAttribute][]dnf.AttributeConstraint{},
+		constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
 	}
 	known := map[string]bool{}
 	for _, a := range alternatives {
@@ -73,18 +73,17 @@ func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGe
 		s.result.Coverage.TotalRuleBranches++
 		usable, ok := s.constraintsProxyCanEvaluate(&a)
 		if !ok {
-			s.result.Coverage.RulesWithoutMatchingRequest = append(s.result.Coverage.RulesWithoutMatchingRequest,
-				a.Location())
+			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, a.Location())
 			continue
 		}
 		a.Constraints = usable
 		for _, t := range usable {
-			if s.ruleConstraintsByAttribute[t.Attribute] == nil {
-				s.attributesTestedByRules = append(s.attributesTestedByRules, t.Attribute)
+			if s.constraints[t.Attribute] == nil {
+				s.testedAttributes = append(s.testedAttributes, t.Attribute)
 			}
-			s.ruleConstraintsByAttribute[t.Attribute] = append(s.ruleConstraintsByAttribute[t.Attribute], t)
+			s.constraints[t.Attribute] = append(s.constraints[t.Attribute], t)
 		}
-		s.compiledRules = append(s.compiledRules, &compiledPolicyRule{ExpandedRule: a})
+		s.compiledRules = append(s.compiledRules, &compiledRule{ExpandedRule: a})
 	}
 	s.setDefaults()
 	for _, p := range s.compiledRules {
@@ -99,11 +98,11 @@ func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGe
 // that the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.
-func (s *requestGenerator) constraintsProxyCanEvaluate(a *dnf.ExpandedRule) ([]dnf.AttributeConstraint, bool) {
-	if !s.options.MeshAndProtocolSettings.TCP {
+func (s *requestGenerator) constraintsProxyCanEvaluate(a *dnf.ExpandedRule) ([]dnf.Constraint, bool) {
+	if !s.options.Settings.TCP {
 		return a.Constraints, true
 	}
-	var out []dnf.AttributeConstraint
+	var out []dnf.Constraint
 	for _, t := range a.Constraints {
 		if !t.HTTPOnly {
 			out = append(out, t)
@@ -115,8 +114,8 @@ func (s *requestGenerator) constraintsProxyCanEvaluate(a *dnf.ExpandedRule) ([]d
 }
 
 func (s *requestGenerator) primaryTrustDomain() string {
-	if len(s.options.MeshAndProtocolSettings.TrustDomains) > 0 {
-		return s.options.MeshAndProtocolSettings.TrustDomains[0]
+	if len(s.options.Settings.TrustDomains) > 0 {
+		return s.options.Settings.TrustDomains[0]
 	}
 	return "cluster.local"
 }
@@ -127,7 +126,7 @@ func (s *requestGenerator) primaryTrustDomain() string {
 // options leave it unset, setDefaults fills in a dummy value.
 func (s *requestGenerator) setDefaults() {
 	q := s.options.RequestTemplate
-	q.IsTCPConnection = s.options.MeshAndProtocolSettings.TCP
+	q.IsTCPConnection = s.options.Settings.TCP
 	if !q.IsTCPConnection {
 		if q.Method == "" {
 			q.Method = "GET"
@@ -136,7 +135,7 @@ func (s *requestGenerator) setDefaults() {
 			q.Path = "/"
 		}
 	}
-	for _, d := range s.attributesTestedByRules {
+	for _, d := range s.testedAttributes {
 		switch {
 		case d.Kind == dnf.Source && q.ClientIdentity == "":
 			q.ClientIdentity = Stranger(s.primaryTrustDomain())
@@ -154,8 +153,8 @@ func (s *requestGenerator) setDefaults() {
 	s.defaultQuery = q
 }
 
-func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
-	target := s.options.MeshAndProtocolSettings
+func (s *requestGenerator) compileRuleAlternative(p *compiledRule) error {
+	target := s.options.Settings
 	namespace := p.Policy().Namespace
 	var err error
 	if p.wholeRuleMatcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
@@ -163,7 +162,7 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
 	}
 	for _, d := range p.TestedRequestAttributes() {
 		x := &singleAttributeMatcher{attribute: d, matchResultCache: map[string]bool{}}
-		var own, clauses []dnf.AttributeConstraint
+		var own, clauses []dnf.Constraint
 		for _, t := range p.Constraints {
 			if t.Attribute != d {
 				continue
@@ -188,7 +187,7 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
 		for _, c := range clauses {
 			m := x.combinedMatcher
 			if len(clauses) > 1 {
-				if m, err = dnf.CompileConstraints([]dnf.AttributeConstraint{c}, namespace, target); err != nil {
+				if m, err = dnf.CompileConstraints([]dnf.Constraint{c}, namespace, target); err != nil {
 					return err
 				}
 			}
@@ -196,7 +195,7 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
 		}
 		x.candidateValues = s.candidatesForAttribute(d, own)
 		for _, v := range x.candidateValues {
-			if s.candidateValueMatchesRule(x, v) {
+			if s.matchesRule(x, v) {
 				x.matchingTestValues = append(x.matchingTestValues, v)
 			}
 		}
@@ -209,10 +208,10 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledPolicyRule) error {
 // the request attribute d. Ports and JWT issuers are restricted to those that
 // the options permit.
 func (s *requestGenerator) candidatesForAttribute(
-	d dnf.RequestAttribute, constraints []dnf.AttributeConstraint,
-) []candidateAttributeValue {
+	d dnf.RequestAttribute, constraints []dnf.Constraint,
+) []candidate {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
-		var out []candidateAttributeValue
+		var out []candidate
 		for _, p := range s.options.Ports {
 			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
 		}
@@ -222,22 +221,22 @@ func (s *requestGenerator) candidatesForAttribute(
 	if d.Kind != dnf.Token || s.options.JWTIssuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v candidateAttributeValue) bool {
+	return slices.DeleteFunc(values, func(v candidate) bool {
 		return !v.attributeAbsent && !slices.Contains(s.options.JWTIssuers, v.jwtPrincipal.issuer)
 	})
 }
 
 // valueMatches reports whether a request whose attribute d has the value v
 // satisfies the matcher m. The matcher must test only that attribute.
-func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidateAttributeValue) bool {
+func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidate) bool {
 	q := s.defaultQuery
 	setQueryAttribute(&q, d, v)
 	return s.queryMatches(m, &q)
 }
 
-// candidateValueMatchesRule reports whether the test value v satisfies x, the
-// conditions that one rule places on a request attribute. The result is cached.
-func (s *requestGenerator) candidateValueMatchesRule(x *singleAttributeMatcher, v candidateAttributeValue) bool {
+// matchesRule reports whether the test value v satisfies x, the conditions that
+// one rule places on a request attribute. The result is cached.
+func (s *requestGenerator) matchesRule(x *singleAttributeMatcher, v candidate) bool {
 	ok, known := x.matchResultCache[v.dedupeKey]
 	if !known {
 		ok = s.valueMatches(x.combinedMatcher, x.attribute, v)
@@ -251,10 +250,10 @@ func (s *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
 	return err == nil && m.Match(r)
 }
 
-// matcherForRequestAttribute returns the matcher for the fields of the policy
-// rule p that test the request attribute d, such as paths and notPaths for the
-// path. It returns nil if the rule does not test d.
-func (p *compiledPolicyRule) matcherForRequestAttribute(d dnf.RequestAttribute) *singleAttributeMatcher {
+// matcherFor returns the matcher for the fields of the policy rule p that test
+// the request attribute d, such as paths and notPaths for the path. It returns
+// nil if the rule does not test d.
+func (p *compiledRule) matcherFor(d dnf.RequestAttribute) *singleAttributeMatcher {
 	i := slices.IndexFunc(p.attributeMatchers, func(x *singleAttributeMatcher) bool { return x.attribute == d })
 	if i < 0 {
 		return nil
@@ -262,16 +261,16 @@ func (p *compiledPolicyRule) matcherForRequestAttribute(d dnf.RequestAttribute) 
 	return p.attributeMatchers[i]
 }
 
-// addRequestIfNewAndValid adds q to the result, unless it is a duplicate or is
-// not a valid request. It returns false if the limit has been reached.
-func (s *requestGenerator) addRequestIfNewAndValid(q query.Query) bool {
+// addRequest adds q to the result, unless it is a duplicate or is not a valid
+// request. It returns false if the limit has been reached.
+func (s *requestGenerator) addRequest(q query.Query) bool {
 	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.MaxRequests ||
-		s.attemptedQueryCount > maxAttemptsPerGeneratedRequest*s.options.MaxRequests {
+		s.attemptedQueryCount > maxAttempts*s.options.MaxRequests {
 		s.result.Coverage.SearchLimitReached = true
 		return false
 	}
 	if len(s.options.JWTIssuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
-		q.Claims = copyMapWithValueAtPath(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
+		q.Claims = withValueAt(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
 	}
 	key := strings.Join(q.CheckCommandArgs(), "\x00")
 	if s.seenQueries[key] {

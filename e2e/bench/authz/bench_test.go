@@ -25,7 +25,7 @@ func BenchmarkEngines(b *testing.B) {
 			b.Run(fmt.Sprintf("engine=%s/policies=%d", name, n), func(b *testing.B) {
 				engine := cachedEngine(b, name, n)
 				runWithCPUTime(b, func() {
-					if allowed, err := engine.Decide(RequestAllowedOnlyByLastPolicy); err != nil || !allowed {
+					if allowed, err := engine.Decide(LastPolicyRequest); err != nil || !allowed {
 						b.Fatalf("Decide() = %v, %v, want true, nil", allowed, err)
 					}
 				})

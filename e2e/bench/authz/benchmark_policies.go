@@ -18,8 +18,8 @@ var PolicyCounts = []int{1, 1_000, 10_000}
 type PortableAllowRule struct{ Name, Method, PathPrefix, Principal string }
 
 // GenerateRules returns n policies. Engines that evaluate policies sequentially
-// do so in name order, and the policy that allows
-// [RequestAllowedOnlyByLastPolicy] sorts last.
+// do so in name order, and the policy that allows [LastPolicyRequest] sorts
+// last.
 func GenerateRules(n int) []PortableAllowRule {
 	rules := make([]PortableAllowRule, 0, n)
 	for i := range n {
@@ -36,27 +36,27 @@ func GenerateRules(n int) []PortableAllowRule {
 // A Request is the input to a decision, in a form common to all engines.
 type Request struct{ Method, Path, Principal string }
 
-// RequestAllowedOnlyByLastPolicy is a benchmark request for the policies from
+// LastPolicyRequest is a benchmark request for the policies from
 // [GenerateRules]. Only the last policy in name order allows it, so it is the
 // worst case for evaluating the policies one by one.
-var RequestAllowedOnlyByLastPolicy = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
+var LastPolicyRequest = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // RequestsWithExpectedDecisions returns a set of requests and, for each,
 // whether every engine must allow it under GenerateRules(n).
 func RequestsWithExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
-		RequestAllowedOnlyByLastPolicy: true,
+		LastPolicyRequest: true,
 		{"GET", "/service" + last + "/", "spiffe://cluster.local/ns/shop/sa/client" + last}:                   true,
 		{"GET", "/service" + last + "/a/b", "spiffe://cluster.local/ns/shop/sa/client" + last}:                true,
-		{"POST", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal}:               false,
-		{"DELETE", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal}:             false,
-		{"GET", "/service0", RequestAllowedOnlyByLastPolicy.Principal}:                                        false,
-		{"GET", "/service00/item", RequestAllowedOnlyByLastPolicy.Principal}:                                  false,
-		{"GET", "/other/service0/item", RequestAllowedOnlyByLastPolicy.Principal}:                             false,
-		{"GET", RequestAllowedOnlyByLastPolicy.Path, RequestAllowedOnlyByLastPolicy.Principal + "0000"}:       false,
-		{"GET", RequestAllowedOnlyByLastPolicy.Path, "spiffe://cluster.local/ns/shop/sa/client"}:              false,
-		{"GET", RequestAllowedOnlyByLastPolicy.Path, ""}:                                                      false,
+		{"POST", LastPolicyRequest.Path, LastPolicyRequest.Principal}:                                         false,
+		{"DELETE", LastPolicyRequest.Path, LastPolicyRequest.Principal}:                                       false,
+		{"GET", "/service0", LastPolicyRequest.Principal}:                                                     false,
+		{"GET", "/service00/item", LastPolicyRequest.Principal}:                                               false,
+		{"GET", "/other/service0/item", LastPolicyRequest.Principal}:                                          false,
+		{"GET", LastPolicyRequest.Path, LastPolicyRequest.Principal + "0000"}:                                 false,
+		{"GET", LastPolicyRequest.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                           false,
+		{"GET", LastPolicyRequest.Path, ""}:                                                                   false,
 		{"GET", "/service" + fmt.Sprint(n) + "/", "spiffe://cluster.local/ns/shop/sa/client" + fmt.Sprint(n)}: false,
 	}
 }

@@ -141,16 +141,16 @@ type CPUCost struct {
 // PerRequest returns the average CPU time per request.
 func (c CPUCost) PerRequest() time.Duration { return c.CPUTime / time.Duration(max(c.RequestCount, 1)) }
 
-// Measure sends [RequestAllowedOnlyByLastPolicy] in a closed loop to the
-// listener with n policies, and returns the CPU time that Envoy used over the
-// duration window. It first warms up for a fifth of that duration.
+// Measure sends [LastPolicyRequest] in a closed loop to the listener with n
+// policies, and returns the CPU time that Envoy used over the duration window.
+// It first warms up for a fifth of that duration.
 func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (CPUCost, error) {
 	var requests atomic.Int64
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	errs := make(chan error, loadConnectionCount)
 	for range loadConnectionCount {
-		c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], RequestAllowedOnlyByLastPolicy)
+		c, err := dialKeepAliveClient(e.listenerAddrByPolicyCount[n], LastPolicyRequest)
 		if err != nil {
 			return CPUCost{}, err
 		}

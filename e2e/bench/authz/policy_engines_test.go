@@ -24,14 +24,14 @@ func TestPolicyEnginesReturnSameDecisions(t *testing.T) {
 }
 
 // TestMatchingPolicyIsEvaluatedLast verifies that the policy that allows
-// RequestAllowedOnlyByLastPolicy is the last one that Envoy evaluates.
+// LastPolicyRequest is the last one that Envoy evaluates.
 func TestMatchingPolicyIsEvaluatedLast(t *testing.T) {
 	o, err := newAuthzEngine(GenerateRules(300))
 	if err != nil {
 		t.Fatal(err)
 	}
 	engine := o.(*authzEngine)
-	if allowed, _ := engine.Decide(RequestAllowedOnlyByLastPolicy); !allowed {
+	if allowed, _ := engine.Decide(LastPolicyRequest); !allowed {
 		t.Fatal("Decide() denied the request, want it allowed")
 	}
 	if x := engine.policySet.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {

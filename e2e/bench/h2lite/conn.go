@@ -61,25 +61,25 @@ type Conn struct {
 	// Otherwise, every GOAWAY frame is an error.
 	OnGoAway func()
 
-	rw                     io.ReadWriter
-	remainingClientPreface string
+	rw          io.ReadWriter
+	prefaceLeft string
 
-	readBuf                  []byte
-	bufferedReadBytes        int // readBuf[:bufferedReadBytes] is a partial frame
-	writeBuf                 []byte
-	flowControlBlockedFrames []byte // frames waiting for window, in order
-	sendWindow               int64  // the peer's connection window
-	bytesSinceWindowUpdate   uint32
-	peerStreamWindow         int64 // the initial one
-	largeBodies              map[uint32]*largeBody
+	readBuf                []byte
+	bufferedReadBytes      int // readBuf[:bufferedReadBytes] is a partial frame
+	writeBuf               []byte
+	blocked                []byte // frames waiting for window, in order
+	sendWindow             int64  // the peer's connection window
+	bytesSinceWindowUpdate uint32
+	peerStreamWindow       int64 // the initial one
+	largeBodies            map[uint32]*largeBody
 
 	encoder *hpack.Encoder // for QueueFields; writes to encoded
 	encoded bytes.Buffer
 
-	hpackDecoder                *hpack.Decoder
-	decodedHeaders              []hpack.HeaderField
-	headersUsingHPACKTable      *PreencodedHeaders
-	numHeaderBlocksInHPACKTable int // number of headersUsingHPACKTable already sent
+	hpackDecoder           *hpack.Decoder
+	decodedHeaders         []hpack.HeaderField
+	headersUsingHPACKTable *PreencodedHeaders
+	indexedBlocks          int // number of headersUsingHPACKTable already sent
 }
 
 // NewClient returns the client side of a connection over rw. Nothing is written
@@ -95,7 +95,7 @@ func NewClient(rw io.ReadWriter) *Conn {
 // bytes that have already been read from rw, and may be nil.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
-	c.remainingClientPreface = Preface
+	c.prefaceLeft = Preface
 	c.bufferedReadBytes = copy(c.readBuf, read)
 	c.queueSettings(settingInitialWindow, streamWindow)
 	return c
@@ -150,28 +150,28 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 }
 
 // queueFrame appends a frame to the write buffer. If the peer's window is too
-// small, the frame and all later frames are held in flowControlBlockedFrames.
+// small, the frame and all later frames are held in blocked.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
-	if len(c.flowControlBlockedFrames) > 0 || typ == frameData && !c.takeWindow(stream, int64(len(p))) {
-		c.flowControlBlockedFrames = appendFrame(c.flowControlBlockedFrames, typ, flags, stream, p)
+	if len(c.blocked) > 0 || typ == frameData && !c.takeWindow(stream, int64(len(p))) {
+		c.blocked = appendFrame(c.blocked, typ, flags, stream, p)
 		return
 	}
 	c.writeBuf = appendFrame(c.writeBuf, typ, flags, stream, p)
 }
 
-// queueFramesThatFitSendWindow moves blocked frames to the write buffer, as far
-// as the peer's window allows.
-func (c *Conn) queueFramesThatFitSendWindow() {
+// queueUnblocked moves blocked frames to the write buffer, as far as the peer's
+// window allows.
+func (c *Conn) queueUnblocked() {
 	at := 0
-	for at < len(c.flowControlBlockedFrames) {
-		n, typ := frameLen(c.flowControlBlockedFrames[at:]), c.flowControlBlockedFrames[at+3]
-		if typ == frameData && !c.takeWindow(binary.BigEndian.Uint32(c.flowControlBlockedFrames[at+5:]), int64(n)) {
+	for at < len(c.blocked) {
+		n, typ := frameLen(c.blocked[at:]), c.blocked[at+3]
+		if typ == frameData && !c.takeWindow(binary.BigEndian.Uint32(c.blocked[at+5:]), int64(n)) {
 			break
 		}
-		c.writeBuf = append(c.writeBuf, c.flowControlBlockedFrames[at:at+frameHeaderLen+n]...)
+		c.writeBuf = append(c.writeBuf, c.blocked[at:at+frameHeaderLen+n]...)
 		at += frameHeaderLen + n
 	}
-	c.flowControlBlockedFrames = append(c.flowControlBlockedFrames[:0], c.flowControlBlockedFrames[at:]...)
+	c.blocked = append(c.blocked[:0], c.blocked[at:]...)
 }
 
 func frameLen(b []byte) int { return int(b[0])<<16 | int(b[1])<<8 | int(b[2]) }
@@ -217,11 +217,11 @@ func (c *Conn) ReadAndHandleFrames(h Handler) error {
 // handleFrames handles all complete frames in the read buffer.
 func (c *Conn) handleFrames(h Handler) error {
 	b := c.readBuf[:c.bufferedReadBytes]
-	if n := min(len(b), len(c.remainingClientPreface)); n > 0 {
-		if string(b[:n]) != c.remainingClientPreface[:n] {
+	if n := min(len(b), len(c.prefaceLeft)); n > 0 {
+		if string(b[:n]) != c.prefaceLeft[:n] {
 			return fmt.Errorf("h2lite: invalid connection preface: %q", b[:n])
 		}
-		b, c.remainingClientPreface = b[n:], c.remainingClientPreface[n:]
+		b, c.prefaceLeft = b[n:], c.prefaceLeft[n:]
 	}
 	for len(b) >= frameHeaderLen {
 		n := frameLen(b)
@@ -271,7 +271,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 		} else if b := c.largeBodies[stream]; len(p) == 4 && b != nil {
 			b.credit += int64(binary.BigEndian.Uint32(p))
 		}
-		c.queueFramesThatFitSendWindow()
+		c.queueUnblocked()
 		return nil
 	case framePriority:
 		return nil
@@ -342,6 +342,6 @@ func (c *Conn) handleSettings(flags byte, p []byte) error {
 		}
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, flagAck, 0, nil)
-	c.queueFramesThatFitSendWindow()
+	c.queueUnblocked()
 	return nil
 }

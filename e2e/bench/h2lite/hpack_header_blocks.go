@@ -48,10 +48,10 @@ func (c *Conn) encodedBlock(h *PreencodedHeaders, i int) []byte {
 		c.headersUsingHPACKTable = h
 	}
 	switch {
-	case c.headersUsingHPACKTable != h || i > c.numHeaderBlocksInHPACKTable:
+	case c.headersUsingHPACKTable != h || i > c.indexedBlocks:
 		return h.unindexedEncodings[i]
-	case i == c.numHeaderBlocksInHPACKTable:
-		c.numHeaderBlocksInHPACKTable++
+	case i == c.indexedBlocks:
+		c.indexedBlocks++
 		return h.firstUseEncodings[i]
 	default:
 		return h.repeatUseEncodings[i]

@@ -27,12 +27,11 @@ func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 	return all
 }
 
-// A requestAttributeKind identifies the request attribute that a string
-// represents.
-type requestAttributeKind uint8
+// A attributeKind identifies the request attribute that a string represents.
+type attributeKind uint8
 
 const (
-	kindHeaderValue requestAttributeKind = iota
+	kindHeaderValue attributeKind = iota
 	kindMethod
 	kindHost
 	kindPath
@@ -83,7 +82,7 @@ var headerNames = []string{
 
 // randomWord returns a string for use in a generated policy: one of the sample
 // values of kind k, such as a path or a host, or a substring of one.
-func (w Generator) randomWord(k requestAttributeKind) string {
+func (w Generator) randomWord(k attributeKind) string {
 	s := pickRandom(w, sampleValuesByKind[k])
 	if w.chanceOneIn(4) && len(s) > 1 {
 		from := w.IntN(len(s))
@@ -94,7 +93,7 @@ func (w Generator) randomWord(k requestAttributeKind) string {
 
 // randomNonEmptyWord is like randomWord but never returns "", which some API
 // fields do not allow.
-func (w Generator) randomNonEmptyWord(k requestAttributeKind) string {
+func (w Generator) randomNonEmptyWord(k attributeKind) string {
 	for {
 		if s := w.randomWord(k); s != "" {
 			return s

@@ -19,7 +19,7 @@ import (
 // RBAC filters that istiod would build from them for a waypoint. If network is
 // true, they are network filters. It retries with new objects if the
 // translation fails, because some Istio releases reject some names.
-func (w Generator) RandomIstioPolicySet(network bool) (*pair.FilterChainPolicies, error) {
+func (w Generator) RandomIstioPolicySet(network bool) (*pair.ChainPolicies, error) {
 	var err error
 	for range 50 {
 		target := istio.Target{
@@ -53,8 +53,8 @@ func (w Generator) RandomIstioPolicySet(network bool) (*pair.FilterChainPolicies
 
 // policySetFromRules returns the RBAC filters of the HTTP chain of rules, or of
 // the network chain if network is true.
-func policySetFromRules(rules *istio.Rules, network bool) (*pair.FilterChainPolicies, error) {
-	s := &pair.FilterChainPolicies{IsNetworkFilter: network}
+func policySetFromRules(rules *istio.Rules, network bool) (*pair.ChainPolicies, error) {
+	s := &pair.ChainPolicies{IsNetworkFilter: network}
 	add := func(config *anypb.Any) error {
 		if m := new(httpv3.RBAC); config.MessageIs(m) {
 			err := config.UnmarshalTo(m)
@@ -163,11 +163,11 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 
 func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts:    w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindHost)),
-		NotHosts: w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindHost)),
+		Hosts:    w.randomValuesOrNil(w.valueFunc(kindHost)),
+		NotHosts: w.randomValuesOrNil(w.valueFunc(kindHost)),
 		Ports:    w.randomValuesOrNil(w.randomPortString), NotPorts: w.randomValuesOrNil(w.randomPortString),
-		Methods:    w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindMethod)),
-		NotMethods: w.randomValuesOrNil(w.newRandomPolicyValueFunc(kindMethod)),
+		Methods:    w.randomValuesOrNil(w.valueFunc(kindMethod)),
+		NotMethods: w.randomValuesOrNil(w.valueFunc(kindMethod)),
 		Paths:      w.randomValuesOrNil(w.randomPathPattern), NotPaths: w.randomValuesOrNil(w.randomPathPattern),
 	}
 }
@@ -178,23 +178,23 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 		value func() string
 	}
 	k := pickRandom(w, []key{
-		{"request.headers[x-a]", w.newRandomPolicyValueFunc(kindHeaderValue)},
-		{"request.headers[User-Agent]", w.newRandomPolicyValueFunc(kindHeaderValue)},
-		{"request.headers[:method]", w.newRandomPolicyValueFunc(kindMethod)},
-		{"request.headers[host]", w.newRandomPolicyValueFunc(kindHost)},
+		{"request.headers[x-a]", w.valueFunc(kindHeaderValue)},
+		{"request.headers[User-Agent]", w.valueFunc(kindHeaderValue)},
+		{"request.headers[:method]", w.valueFunc(kindMethod)},
+		{"request.headers[host]", w.valueFunc(kindHost)},
 		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.randomNamespacePattern},
 		{"source.principal", w.randomPrincipalPattern},
 		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.randomTrustDomainPattern},
 		{"request.auth.principal", w.randomRequestPrincipalPattern},
-		{"request.auth.audiences", w.newRandomPolicyValueFunc(kindClaim)},
-		{"request.auth.presenter", w.newRandomPolicyValueFunc(kindClaim)},
-		{"request.auth.claims[groups]", w.newRandomPolicyValueFunc(kindClaim)},
-		{"request.auth.claims[nested][sub]", w.newRandomPolicyValueFunc(kindClaim)},
+		{"request.auth.audiences", w.valueFunc(kindClaim)},
+		{"request.auth.presenter", w.valueFunc(kindClaim)},
+		{"request.auth.claims[groups]", w.valueFunc(kindClaim)},
+		{"request.auth.claims[nested][sub]", w.valueFunc(kindClaim)},
 		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString},
-		{"connection.sni", w.newRandomPolicyValueFunc(kindServerName)},
+		{"connection.sni", w.valueFunc(kindServerName)},
 		{
 			"experimental.envoy.filters." + pair.NonJWTMetadataNamespace + "[" + pair.NonJWTMetadataKey + "]",
-			w.newRandomPolicyValueFunc(kindClaim),
+			w.valueFunc(kindClaim),
 		},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
@@ -207,9 +207,9 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 	return c
 }
 
-// newRandomPolicyValueFunc returns a function that generates values of kind k
-// in the forms that Istio's API allows: x, x*, *x or *.
-func (w Generator) newRandomPolicyValueFunc(k requestAttributeKind) func() string {
+// valueFunc returns a function that generates values of kind k in the forms
+// that Istio's API allows: x, x*, *x or *.
+func (w Generator) valueFunc(k attributeKind) func() string {
 	return func() string {
 		s := strings.Trim(w.randomNonEmptyWord(k), "*")
 		if s == "" {
@@ -228,7 +228,7 @@ func (w Generator) newRandomPolicyValueFunc(k requestAttributeKind) func() strin
 }
 
 func (w Generator) randomPrincipalPattern() string {
-	if s := strings.TrimPrefix(w.newRandomPolicyValueFunc(kindPrincipal)(), "spiffe://"); s != "" {
+	if s := strings.TrimPrefix(w.valueFunc(kindPrincipal)(), "spiffe://"); s != "" {
 		return s
 	}
 	return "*"
@@ -269,5 +269,5 @@ func (w Generator) randomPathPattern() string {
 			"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}",
 		})
 	}
-	return w.newRandomPolicyValueFunc(kindPath)()
+	return w.valueFunc(kindPath)()
 }

@@ -24,7 +24,7 @@ type valuesUsedInPolicies struct {
 
 // extractPolicyLiterals returns the constants in the policies of s. For a
 // regular expression, it uses a string that is likely to match.
-func (w Generator) extractPolicyLiterals(s *pair.FilterChainPolicies) *valuesUsedInPolicies {
+func (w Generator) extractPolicyLiterals(s *pair.ChainPolicies) *valuesUsedInPolicies {
 	c := &valuesUsedInPolicies{headers: map[string][]string{}, claims: map[string][]string{}}
 	for _, f := range s.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {

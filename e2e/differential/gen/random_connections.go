@@ -56,8 +56,8 @@ func (w Generator) randomProxyProtocolAddr(v6 bool) netip.AddrPort {
 
 // RandomConn returns a random connection to the listener l, or to the TCP
 // listener if l is nil.
-func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ClientConnSettings {
-	c := &pair.ClientConnSettings{Listener: l}
+func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSettings {
+	c := &pair.ConnSettings{Listener: l}
 	if l != nil && l.UnixSocket {
 		return c
 	}

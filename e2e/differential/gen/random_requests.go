@@ -22,7 +22,7 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 
 // RandomRequests returns n random requests that are built from the values in
 // the policies of s, so that they match those policies or narrowly miss them.
-func (w Generator) RandomRequests(s *pair.FilterChainPolicies, n int) []*pair.Request {
+func (w Generator) RandomRequests(s *pair.ChainPolicies, n int) []*pair.Request {
 	c := w.extractPolicyLiterals(s)
 	all := make([]*pair.Request, 0, n)
 	for range n {
@@ -103,7 +103,7 @@ func (w Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name
 // randomValueNearPolicyLiteral returns a request value that matches a policy or
 // narrowly misses it. It picks one of the given policy values or a built-in
 // sample value of kind k, and may apply small random edits.
-func (w Generator) randomValueNearPolicyLiteral(constants []string, k requestAttributeKind) string {
+func (w Generator) randomValueNearPolicyLiteral(constants []string, k attributeKind) string {
 	if len(constants) == 0 || w.chanceOneIn(5) {
 		constants = sampleValuesByKind[k]
 	}

@@ -16,8 +16,8 @@ import (
 // RandomRBACPolicySet returns a set of RBAC protobufs that no control plane
 // would generate, with any matcher in any position and with nesting. If network
 // is true, it omits HTTP matchers, which Envoy's network filter rejects.
-func (w Generator) RandomRBACPolicySet(network bool) *pair.FilterChainPolicies {
-	s := &pair.FilterChainPolicies{IsNetworkFilter: network}
+func (w Generator) RandomRBACPolicySet(network bool) *pair.ChainPolicies {
+	s := &pair.ChainPolicies{IsNetworkFilter: network}
 	r := rbacGenerator{w, network}
 	for range pickRandom(w, []int{1, 1, 1, 2, 3, pair.MaxRBACFilters}) {
 		var f pair.RBACFilter
@@ -152,7 +152,7 @@ func (w rbacGenerator) randomPrincipal(depth int) *rbacv3.Principal {
 		a := &rbacv3.Principal_Authenticated{}
 		if !w.chanceOneIn(4) {
 			a.PrincipalName = w.randomStringMatcher(pickRandom(w.Generator,
-				[]requestAttributeKind{kindPrincipal, kindSubject}))
+				[]attributeKind{kindPrincipal, kindSubject}))
 		}
 		m.Identifier = &rbacv3.Principal_Authenticated_{Authenticated: a}
 	case 8, 9:

@@ -14,7 +14,7 @@ import (
 )
 
 // headerValueKind returns the kind of value that the named header carries.
-func headerValueKind(header string) requestAttributeKind {
+func headerValueKind(header string) attributeKind {
 	switch header {
 	case ":method":
 		return kindMethod

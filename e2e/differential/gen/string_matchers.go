@@ -13,7 +13,7 @@ import (
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
 
 // randomStringMatcher returns a random string matcher for values of kind k.
-func (w Generator) randomStringMatcher(k requestAttributeKind) *matcherv3.StringMatcher {
+func (w Generator) randomStringMatcher(k attributeKind) *matcherv3.StringMatcher {
 	m := &matcherv3.StringMatcher{IgnoreCase: w.chanceOneIn(4)}
 	switch w.IntN(6) {
 	case 0, 1:
@@ -33,7 +33,7 @@ func (w Generator) randomStringMatcher(k requestAttributeKind) *matcherv3.String
 
 // randomRegexMatcher returns a random regular expression matcher. It uses only
 // syntax on which RE2 and its descendant, Go's regexp, agree.
-func (w Generator) randomRegexMatcher(k requestAttributeKind) *matcherv3.RegexMatcher {
+func (w Generator) randomRegexMatcher(k attributeKind) *matcherv3.RegexMatcher {
 	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
 	if w.chanceOneIn(8) {
 		m.Regex = "(?i)" + m.Regex
@@ -44,7 +44,7 @@ func (w Generator) randomRegexMatcher(k requestAttributeKind) *matcherv3.RegexMa
 	return m
 }
 
-func (w Generator) randomRegex(k requestAttributeKind, depth int) string {
+func (w Generator) randomRegex(k attributeKind, depth int) string {
 	var b strings.Builder
 	for range 1 + w.IntN(3) {
 		switch n := w.IntN(14); {
@@ -78,14 +78,14 @@ func (w Generator) sampleRegexMatch(expr string) string {
 		return ""
 	}
 	var b strings.Builder
-	w.writeSampleRegexMatch(&b, re)
+	w.writeRegexMatch(&b, re)
 	return b.String()
 }
 
-func (w Generator) writeSampleRegexMatch(b *strings.Builder, re *syntax.Regexp) {
+func (w Generator) writeRegexMatch(b *strings.Builder, re *syntax.Regexp) {
 	repeat := func(lo, hi int) {
 		for range lo + w.IntN(hi-lo+1) {
-			w.writeSampleRegexMatch(b, re.Sub[0])
+			w.writeRegexMatch(b, re.Sub[0])
 		}
 	}
 	switch re.Op {
@@ -107,13 +107,13 @@ func (w Generator) writeSampleRegexMatch(b *strings.Builder, re *syntax.Regexp) 
 	case syntax.OpRepeat:
 		repeat(re.Min, max(re.Min, min(re.Max, re.Min+2)))
 	case syntax.OpCapture:
-		w.writeSampleRegexMatch(b, re.Sub[0])
+		w.writeRegexMatch(b, re.Sub[0])
 	case syntax.OpConcat:
 		for _, sub := range re.Sub {
-			w.writeSampleRegexMatch(b, sub)
+			w.writeRegexMatch(b, sub)
 		}
 	case syntax.OpAlternate:
-		w.writeSampleRegexMatch(b, pickRandom(w, re.Sub))
+		w.writeRegexMatch(b, pickRandom(w, re.Sub))
 	}
 }
 

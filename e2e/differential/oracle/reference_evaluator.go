@@ -68,8 +68,8 @@ var EnvoyDeviationDescriptions = map[EnvoyDeviation]string{
 // Decide returns the outcome of the RBAC filter chain s for the request r. It
 // behaves like Envoy, except for the given deviations, which are deliberate
 // differences of package authz.
-func Decide(s *pair.FilterChainPolicies, r *authz.Request, deviations EnvoyDeviation) pair.RBACFilterChainResult {
-	a := pair.RBACFilterChainResult{Allowed: true}
+func Decide(s *pair.ChainPolicies, r *authz.Request, deviations EnvoyDeviation) pair.ChainResult {
+	a := pair.ChainResult{Allowed: true}
 	last := 0
 	for i, f := range s.Filters {
 		last = i
@@ -91,7 +91,7 @@ func Decide(s *pair.FilterChainPolicies, r *authz.Request, deviations EnvoyDevia
 		}
 		out.MatchedPolicy, out.Result = policy, result
 	}
-	a.ClearFieldsNotObservableInEnvoy(last, s.IsNetworkFilter)
+	a.ClearUnobservable(last, s.IsNetworkFilter)
 	return a
 }
 

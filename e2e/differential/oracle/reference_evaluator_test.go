@@ -30,7 +30,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var c *pair.ClientConnSettings
+		var c *pair.ConnSettings
 		if network {
 			c = w.RandomConn(nil)
 		} else {
@@ -64,7 +64,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 	}
 }
 
-func describeRequest(v *authz.Request, c *pair.ClientConnSettings) string {
+func describeRequest(v *authz.Request, c *pair.ConnSettings) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 

@@ -1,5 +1,5 @@
 // Package pair defines the input that both authz and Envoy evaluate: a
-// [FilterChainPolicies] of policies and a [Request] on a [ClientConnSettings].
+// [ChainPolicies] of policies and a [Request] on a [ConnSettings].
 //
 // A request has two forms. [Request.AppendHTTP1] produces the bytes that are
 // sent to Envoy. [Request.ToAuthzRequest] produces the attributes that Envoy's

@@ -107,7 +107,7 @@ func encodeMetadataValue(v *structpb.Value) string {
 // is sent on c. listenPort is the port of the connection's listener. ok is
 // false if the path cannot be normalized, in which case Envoy responds with 400
 // before any filter runs.
-func (r *Request) ToAuthzRequest(c *ClientConnSettings, listenPort uint16) (view *authz.Request, ok bool) {
+func (r *Request) ToAuthzRequest(c *ConnSettings, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
 		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),
 		Destination: c.destination(listenPort),
@@ -143,7 +143,7 @@ func (r *Request) headerValues(name string) []string {
 
 // remoteIP returns the client address that Envoy's connection manager derives
 // from c and the x-forwarded-for values.
-func remoteIP(c *ClientConnSettings, forwardedFor []string) netip.Addr {
+func remoteIP(c *ConnSettings, forwardedFor []string) netip.Addr {
 	list := strings.Split(strings.Join(forwardedFor, ","), ",")
 	hops := c.Listener.XFFTrustedHops
 	if c.Listener.UseRemoteAddress {

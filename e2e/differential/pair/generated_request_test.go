@@ -39,7 +39,7 @@ func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 		if c.forwarded != "" {
 			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
-		view, ok := r.ToAuthzRequest(&pair.ClientConnSettings{
+		view, ok := r.ToAuthzRequest(&pair.ConnSettings{
 			Listener: listenerByName(t, c.listener), Source: peer, Destination: peer,
 		}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
@@ -51,7 +51,7 @@ func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 func TestToAuthzRequest(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
-	c := &pair.ClientConnSettings{
+	c := &pair.ConnSettings{
 		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxyProtocolSource: proxied,
 		ProxyProtocolDestination: proxied,
 	}

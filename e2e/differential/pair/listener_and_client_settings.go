@@ -37,9 +37,9 @@ var EnvoyListeners = []EnvoyListener{
 	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
-// A ClientConnSettings describes a connection to one of [EnvoyListeners] or to
-// the TCP listener.
-type ClientConnSettings struct {
+// A ConnSettings describes a connection to one of [EnvoyListeners] or to the
+// TCP listener.
+type ConnSettings struct {
 	Listener *EnvoyListener // nil for the TCP listener
 	// Source and Destination are the loopback addresses of the socket. The
 	// destination port is the listener's. Both are zero for a Unix socket.
@@ -55,9 +55,9 @@ type ClientConnSettings struct {
 
 // HasProxyProtocolHeader reports whether the connection begins with a PROXY
 // header.
-func (c *ClientConnSettings) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
+func (c *ConnSettings) HasProxyProtocolHeader() bool { return c.ProxyProtocolSource.IsValid() }
 
-func (c *ClientConnSettings) String() string {
+func (c *ConnSettings) String() string {
 	name := "tcp"
 	if c.Listener != nil {
 		name = c.Listener.Name
@@ -73,7 +73,7 @@ func (c *ClientConnSettings) String() string {
 }
 
 // peerAddr returns the remote address of the connection as Envoy sees it.
-func (c *ClientConnSettings) peerAddr() netip.Addr {
+func (c *ConnSettings) peerAddr() netip.Addr {
 	if c.HasProxyProtocolHeader() {
 		return c.ProxyProtocolSource.Addr()
 	}
@@ -82,7 +82,7 @@ func (c *ClientConnSettings) peerAddr() netip.Addr {
 
 // destination returns the local address of the connection as Envoy sees it.
 // listenPort is the listener's port.
-func (c *ClientConnSettings) destination(listenPort uint16) netip.AddrPort {
+func (c *ConnSettings) destination(listenPort uint16) netip.AddrPort {
 	if c.HasProxyProtocolHeader() {
 		return c.ProxyProtocolDestination
 	}

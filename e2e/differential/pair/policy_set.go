@@ -15,8 +15,8 @@ import (
 // generates up to three.
 const MaxRBACFilters = 4
 
-// A FilterChainPolicies holds the policies of one filter chain.
-type FilterChainPolicies struct {
+// A ChainPolicies holds the policies of one filter chain.
+type ChainPolicies struct {
 	// Filters holds at most MaxRBACFilters filters, in chain order.
 	Filters []RBACFilter
 	// IsNetworkFilter reports whether the filters are network filters, which do
@@ -39,7 +39,7 @@ func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 
 // HTTPFilterConfig returns the configuration of the i-th filter as an HTTP
 // filter.
-func (s *FilterChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
+func (s *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := s.Filters[i]
 	return &httpv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
@@ -49,14 +49,14 @@ func (s *FilterChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 
 // NetworkFilterConfig returns the configuration of the i-th filter as a network
 // filter.
-func (s *FilterChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
+func (s *ChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := s.Filters[i]
 	return &networkv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
 	}
 }
 
-// A CompiledPolicySet is a [FilterChainPolicies] that has been compiled for
+// A CompiledPolicySet is a [ChainPolicies] that has been compiled for
 // evaluation by authz.
 type CompiledPolicySet struct {
 	chain           authz.Chain
@@ -65,7 +65,7 @@ type CompiledPolicySet struct {
 
 // Compile compiles the RBAC filters of s with package rbac, as the proxy does,
 // so that package authz can evaluate them.
-func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
+func (s *ChainPolicies) Compile() (*CompiledPolicySet, error) {
 	c := &CompiledPolicySet{isNetworkFilter: s.IsNetworkFilter}
 	for i := range s.Filters {
 		var f *rbac.Filter
@@ -83,9 +83,9 @@ func (s *FilterChainPolicies) Compile() (*CompiledPolicySet, error) {
 	return c, nil
 }
 
-// A RBACFilterChainResult is the result of evaluating a filter chain for a
-// request, in terms of Envoy's dynamic metadata and response code details.
-type RBACFilterChainResult struct {
+// A ChainResult is the result of evaluating a filter chain for a request, in
+// terms of Envoy's dynamic metadata and response code details.
+type ChainResult struct {
 	Allowed             bool
 	ResponseCodeDetails string
 	OutcomePerFilter    [MaxRBACFilters]FilterOutcome
@@ -97,22 +97,21 @@ type RBACFilterChainResult struct {
 // Result and ShadowResult are "allowed" or "denied". They are empty if the
 // filter has no such rules or the request did not reach it. MatchedPolicy and
 // ShadowPolicy are empty if no policy matched. Any field is also empty if Envoy
-// does not expose its value; see
-// [RBACFilterChainResult.ClearFieldsNotObservableInEnvoy].
+// does not expose its value; see [ChainResult.ClearUnobservable].
 type FilterOutcome struct {
 	MatchedPolicy, Result      string
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearFieldsNotObservableInEnvoy clears the fields of a that cannot be
-// observed in a real Envoy, so that a can be compared with Envoy's outcome.
-// lastFilterIndex is the index of the last RBAC filter that ran.
+// ClearUnobservable clears the fields of a that cannot be observed in a real
+// Envoy, so that a can be compared with Envoy's outcome. lastFilterIndex is the
+// index of the last RBAC filter that ran.
 //
 // For network filters, it clears the results of the enforced rules, because
 // Envoy does not record them. For a denied HTTP request, it clears all results
 // of the denying filter, because Envoy records them only after sending the
 // response. ResponseCodeDetails is kept and still describes the denial.
-func (a *RBACFilterChainResult) ClearFieldsNotObservableInEnvoy(lastFilterIndex int, network bool) {
+func (a *ChainResult) ClearUnobservable(lastFilterIndex int, network bool) {
 	if network {
 		for i := range a.OutcomePerFilter {
 			a.OutcomePerFilter[i].MatchedPolicy, a.OutcomePerFilter[i].Result = "", ""
@@ -126,8 +125,8 @@ func (a *RBACFilterChainResult) ClearFieldsNotObservableInEnvoy(lastFilterIndex 
 // and returns the outcome. As a consistency check, it returns an error if
 // authz.Chain.Decide gives a different decision. If explain is true, it checks
 // the decision of authz.Chain.Explain as well.
-func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (RBACFilterChainResult, error) {
-	a := RBACFilterChainResult{Allowed: true}
+func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainResult, error) {
+	a := ChainResult{Allowed: true}
 	lastFilterIndex := 0
 	for i, stage := range c.chain {
 		lastFilterIndex = i
@@ -146,7 +145,7 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (RBACFilterCh
 		}
 		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
 	}
-	a.ClearFieldsNotObservableInEnvoy(lastFilterIndex, c.isNetworkFilter)
+	a.ClearUnobservable(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
 		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)

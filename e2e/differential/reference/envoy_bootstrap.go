@@ -141,9 +141,9 @@ func connectionManager(l *pair.EnvoyListener, routes string) jsonObject {
 			}}),
 		typedExtension("state", "envoy.extensions.filters.http.set_filter_state.v3.Config",
 			jsonObject{"on_request_headers": jsonList{
-				setFilterStateFromHeaderConfig(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
-				setFilterStateFromHeaderConfig(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
-				newRuleToStoreClientAddress(),
+				filterStateConfig(pair.PrincipalHeader, authz.PeerPrincipal, "envoy.string"),
+				filterStateConfig(pair.FilterStateAddressHeader, pair.AddressFilterStateKey, "envoy.network.ip"),
+				clientAddressRule(),
 			}}),
 	}
 	for i := range pair.MaxRBACFilters {
@@ -195,9 +195,9 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 	}}
 }
 
-// newRuleToStoreClientAddress returns a rule that stores the client's address
-// in filter state, as istiod configures for the HBONE listener.
-func newRuleToStoreClientAddress() jsonObject {
+// clientAddressRule returns a rule that stores the client's address in filter
+// state, as istiod configures for the HBONE listener.
+func clientAddressRule() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",
 		"format_string": jsonObject{
@@ -206,7 +206,7 @@ func newRuleToStoreClientAddress() jsonObject {
 	}
 }
 
-func setFilterStateFromHeaderConfig(header, key, factory string) jsonObject {
+func filterStateConfig(header, key, factory string) jsonObject {
 	return jsonObject{
 		"object_key": key, "factory_key": factory, "skip_if_empty": true,
 		"format_string": jsonObject{

@@ -23,14 +23,14 @@ const ioTimeout = 20 * time.Second
 // A Conn is a connection to Envoy. It is not safe for concurrent use.
 type Conn struct {
 	envoy   *Envoy
-	spec    *pair.ClientConnSettings
+	spec    *pair.ConnSettings
 	netConn net.Conn
 	reader  *bufio.Reader
 }
 
 // Dial opens a connection with the addresses in c, and sends the PROXY header
 // or performs the TLS handshake that c specifies.
-func (e *Envoy) Dial(ctx context.Context, c *pair.ClientConnSettings) (*Conn, error) {
+func (e *Envoy) Dial(ctx context.Context, c *pair.ConnSettings) (*Conn, error) {
 	d := net.Dialer{Timeout: ioTimeout}
 	network, address := "unix", unixSocketPath(e.dir, c.Listener)
 	if !c.Listener.UnixSocket {
@@ -116,8 +116,8 @@ func proxyProtocolV2Header(source, destination netip.AddrPort, fields []proxyTLV
 
 // A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	IndexOfPolicySetToUse int
-	Request               *pair.Request
+	PolicySet int
+	Request   *pair.Request
 }
 
 // RunQueries sends queries on a connection described by c and calls onReply
@@ -125,7 +125,7 @@ type Query struct {
 // not pipelined, because Envoy 1.40 may then stall after the second request or
 // close the connection.
 func (e *Envoy) RunQueries(
-	ctx context.Context, c *pair.ClientConnSettings, queries []Query, onReply func(Query, *Reply),
+	ctx context.Context, c *pair.ConnSettings, queries []Query, onReply func(Query, *Reply),
 ) error {
 	var conn *Conn
 	defer func() {
@@ -141,8 +141,8 @@ func (e *Envoy) RunQueries(
 				return err
 			}
 		}
-		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.IndexOfPolicySetToUse))
-		reply, err := conn.sendRawRequestAndReadReply(buf, q.Request.Method == http.MethodHead)
+		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.PolicySet))
+		reply, err := conn.roundTrip(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
 			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))
 		}
@@ -155,7 +155,7 @@ func (e *Envoy) RunQueries(
 	return nil
 }
 
-func (c *Conn) sendRawRequestAndReadReply(request []byte, head bool) (*Reply, error) {
+func (c *Conn) roundTrip(request []byte, head bool) (*Reply, error) {
 	if err := c.send(request); err != nil {
 		return nil, err
 	}

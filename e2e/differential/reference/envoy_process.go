@@ -93,7 +93,7 @@ func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 // writeRoutes sends new RBAC policies to the running Envoy by atomically
 // replacing the route configuration file that Envoy watches. Each policy set in
 // sets gets a separate route.
-func (e *Envoy) writeRoutes(sets []*pair.FilterChainPolicies) error {
+func (e *Envoy) writeRoutes(sets []*pair.ChainPolicies) error {
 	e.routeConfigVersion++
 	b, err := marshalRoutes(sets, e.routeConfigVersion)
 	if err != nil {
@@ -114,7 +114,7 @@ func (e *ConfigRejectedError) Error() string { return "envoy refuses the sets:\n
 
 // LoadPolicySets replaces Envoy's policy sets with sets and returns when they
 // are active. If Envoy rejects them, it returns a [*ConfigRejectedError].
-func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.FilterChainPolicies) error {
+func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.ChainPolicies) error {
 	logOffset := len(e.process.Log())
 	if err := e.writeRoutes(sets); err != nil {
 		return err
@@ -141,13 +141,13 @@ func (e *Envoy) LoadPolicySets(ctx context.Context, sets []*pair.FilterChainPoli
 func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListener, logOffset int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	probe := &pair.Request{IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "probe"}
-	c, err := e.Dial(ctx, &pair.ClientConnSettings{Listener: l, Source: loopback, Destination: loopback})
+	c, err := e.Dial(ctx, &pair.ConnSettings{Listener: l, Source: loopback, Destination: loopback})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for {
-		r, err := c.sendRawRequestAndReadReply(probe.AppendHTTP1(nil,
+		r, err := c.roundTrip(probe.AppendHTTP1(nil,
 			fmt.Sprint(configVersionRoutePrefix, e.routeConfigVersion)), false)
 		if err != nil {
 			return err

@@ -73,8 +73,8 @@ func (r *Reply) MalformedReason() string {
 }
 
 // Outcome returns the outcome that the chain's RBAC filters reported.
-func (r *Reply) Outcome() (pair.RBACFilterChainResult, error) {
-	a := pair.RBACFilterChainResult{Allowed: r.status == 200}
+func (r *Reply) Outcome() (pair.ChainResult, error) {
+	a := pair.ChainResult{Allowed: r.status == 200}
 	if !a.Allowed {
 		a.ResponseCodeDetails = r.headers[echoDetailsHeader]
 	}
@@ -92,7 +92,7 @@ func (r *Reply) Outcome() (pair.RBACFilterChainResult, error) {
 
 // fillOutcomeFromMetadata sets the per-filter results in a from the dynamic
 // metadata of the RBAC filters.
-func fillOutcomeFromMetadata(a *pair.RBACFilterChainResult, fields map[string]string) error {
+func fillOutcomeFromMetadata(a *pair.ChainResult, fields map[string]string) error {
 	for key, value := range fields {
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxRBACFilters {
 			return fmt.Errorf("metadata has an unexpected key %q", key)

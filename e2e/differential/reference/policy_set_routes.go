@@ -23,7 +23,7 @@ import (
 //
 // generation is the file's version number. It is used in the name of one extra
 // route, which callers probe to detect that Envoy has loaded this version.
-func marshalRoutes(sets []*pair.FilterChainPolicies, generation int) ([]byte, error) {
+func marshalRoutes(sets []*pair.ChainPolicies, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {
 		r.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: ""}}

@@ -27,15 +27,15 @@ type TCPSession struct {
 	PolicySetIndex int
 	// Conn must have a PROXY header. RunTCPSessions replaces its source port,
 	// which selects the filter chain.
-	Conn    *pair.ClientConnSettings
+	Conn    *pair.ConnSettings
 	Request *pair.Request
 }
 
-// sourcePortOfFirstPolicySet is the first of the source ports with which a TCP
-// test session selects its policy set. Envoy chooses the filter chain by the
-// source port in the PROXY protocol header. That port is available for this
-// purpose because no policy can match on it.
-const sourcePortOfFirstPolicySet = 1000
+// firstSourcePort is the first of the source ports with which a TCP test
+// session selects its policy set. Envoy chooses the filter chain by the source
+// port in the PROXY protocol header. That port is available for this purpose
+// because no policy can match on it.
+const firstSourcePort = 1000
 
 // TLV types of the PROXY header, and the metadata that the listener filter
 // stores their values in.
@@ -55,8 +55,8 @@ const maxConcurrentSessions = 16
 // filter behind the policies responded. The deciding policy and the shadow
 // results are read from the access log.
 func RunTCPSessions(
-	ctx context.Context, sets []*pair.FilterChainPolicies, sessions []TCPSession,
-) (outcomes []pair.RBACFilterChainResult, err error) {
+	ctx context.Context, sets []*pair.ChainPolicies, sessions []TCPSession,
+) (outcomes []pair.ChainResult, err error) {
 	dir, err := os.MkdirTemp("", "differential-tcp-")
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func RunTCPSessions(
 		return nil, errors.Join(err, process.Stop())
 	}
 	listener := netip.MustParseAddrPort(text)
-	outcomes = make([]pair.RBACFilterChainResult, len(sessions))
+	outcomes = make([]pair.ChainResult, len(sessions))
 	group, _ := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentSessions)
 	for i, s := range sessions {
@@ -114,7 +114,7 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 	}
 	source := netip.AddrPortFrom(s.Conn.ProxyProtocolSource.Addr(),
 		// There are only a few hundred sets.
-		sourcePortOfFirstPolicySet+uint16(s.PolicySetIndex))
+		firstSourcePort+uint16(s.PolicySetIndex))
 	if _, err := c.Write(append(proxyProtocolV2Header(source, s.Conn.ProxyProtocolDestination, fields),
 		'x')); err != nil {
 		return false, err
@@ -126,7 +126,7 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 	return err == nil, err
 }
 
-func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) {
+func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 	var chains jsonList
 	for i, s := range sets {
 		filters := jsonList{
@@ -136,7 +136,7 @@ func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) 
 					"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
 						"inline_string": "%DYNAMIC_METADATA(" + tlvMetadataNamespace + ":" + authz.PeerPrincipal + ")%",
 					}},
-				}, newRuleToStoreClientAddress()}}),
+				}, clientAddressRule()}}),
 		}
 		for k := range s.Filters {
 			b, err := protojson.Marshal(s.NetworkFilterConfig(k))
@@ -153,7 +153,7 @@ func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) 
 		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
 		chains = append(chains, jsonObject{
 			"name": strconv.Itoa(i), "filters": filters,
-			"filter_chain_match": jsonObject{"source_ports": jsonList{sourcePortOfFirstPolicySet + i}},
+			"filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}},
 		})
 	}
 	field := func(kind int, key string) jsonObject {
@@ -188,7 +188,7 @@ func tcpBootstrap(sets []*pair.FilterChainPolicies, log string) ([]byte, error) 
 
 // fillOutcomesFromAccessLog completes outcomes from the access log at path,
 // which must have exactly one line for each session.
-func fillOutcomesFromAccessLog(path string, outcomes []pair.RBACFilterChainResult) error {
+func fillOutcomesFromAccessLog(path string, outcomes []pair.ChainResult) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 
 // A PolicyRequestPair is a policy set and a request.
 type PolicyRequestPair struct {
-	PolicySet *pair.FilterChainPolicies
+	PolicySet *pair.ChainPolicies
 	Request   *pair.Request
 }
 
@@ -28,7 +28,7 @@ type PolicyRequestPair struct {
 func Shrink(
 	p PolicyRequestPair, limit int, findFailing func([]PolicyRequestPair) (int, error),
 ) (PolicyRequestPair, error) {
-	return Minimize(p, shrinkTestCaseByOneStep, limit, findFailing)
+	return Minimize(p, shrinkOnce, limit, findFailing)
 }
 
 // Minimize is like [Shrink] for any type of test case. The callback smaller
@@ -53,11 +53,11 @@ func Minimize[T any](p T, smaller func(T) []T, limit int, findFailing func([]T) 
 	}
 }
 
-// shrinkTestCaseByOneStep returns candidates for minimizing the failing test
-// case p, which consists of a policy set and a request. Each candidate is a
-// copy of p with one part, such as a filter, removed or simplified. Candidates
-// with larger reductions are listed first.
-func shrinkTestCaseByOneStep(p PolicyRequestPair) []PolicyRequestPair {
+// shrinkOnce returns candidates for minimizing the failing test case p, which
+// consists of a policy set and a request. Each candidate is a copy of p with
+// one part, such as a filter, removed or simplified. Candidates with larger
+// reductions are listed first.
+func shrinkOnce(p PolicyRequestPair) []PolicyRequestPair {
 	var out []PolicyRequestPair
 	set := func(filters []pair.RBACFilter) {
 		s := *p.PolicySet

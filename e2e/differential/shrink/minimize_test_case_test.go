@@ -61,7 +61,7 @@ func TestShrink(t *testing.T) {
 }
 
 // countPolicies returns the number of enforced and shadow policies in s.
-func countPolicies(s *pair.FilterChainPolicies) int {
+func countPolicies(s *pair.ChainPolicies) int {
 	n := 0
 	for _, f := range s.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {

@@ -20,21 +20,21 @@ import (
 
 // These programs are built for the pods that send and receive test requests.
 var (
-	echoServerProgram = lab.GoBinaryForTestImage{Name: "echo-server", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/server"}
-	echoClientProgram = lab.GoBinaryForTestImage{Name: "echo-client", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/client"}
-	echoBasicProgram  = lab.GoBinaryForTestImage{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
+	echoServerProgram = lab.GoBinary{Name: "echo-server", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/server"}
+	echoClientProgram = lab.GoBinary{Name: "echo-client", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/client"}
+	echoBasicProgram  = lab.GoBinary{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
 )
 
 // PrometheusProgram is the program that the [PrometheusServerImage] image runs.
-var PrometheusProgram = lab.GoBinaryForTestImage{
+var PrometheusProgram = lab.GoBinary{
 	Name: "prometheus", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this
 // package's container images. If withEnvoy is true, the result includes the
 // programs of the [lab.EnvoyImage] image.
-func RequiredPrograms(withEnvoy bool) []lab.GoBinaryForTestImage {
-	programs := []lab.GoBinaryForTestImage{echoServerProgram, echoClientProgram, echoBasicProgram}
+func RequiredPrograms(withEnvoy bool) []lab.GoBinary {
+	programs := []lab.GoBinary{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
 		programs = append(programs, lab.EnvoyPrograms()...)
 	}
@@ -65,7 +65,7 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 		return runner.Image{}, err
 	}
 	return addSharedLibrariesToImage(runner.Image{Entrypoint: []string{"/usr/local/bin/server"},
-		HostFileByImagePath: map[string]string{
+		HostFiles: map[string]string{
 			"/usr/local/bin/server": echoServerProgram.Path(), "/usr/local/bin/client": echoClientProgram.Path(),
 			"/cert.crt":      filepath.Join(certificates, "cert-chain.pem"),
 			"/cert.key":      filepath.Join(certificates, "key.pem"),
@@ -78,8 +78,8 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 // in env set its ports.
 func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	return addSharedLibrariesToImage(runner.Image{
-		Entrypoint:          []string{"/echo-basic"},
-		HostFileByImagePath: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
+		Entrypoint: []string{"/echo-basic"},
+		HostFiles:  map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
 	})
 }
 
@@ -87,16 +87,16 @@ func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 // scrapes metrics and serves queries.
 func PrometheusServerImage() (runner.Image, error) {
 	return addSharedLibrariesToImage(runner.Image{
-		Entrypoint:          []string{"/bin/prometheus"},
-		HostFileByImagePath: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
+		Entrypoint: []string{"/bin/prometheus"},
+		HostFiles:  map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
 	})
 }
 
 // addSharedLibrariesToImage returns the container image i with the shared
 // libraries that its executables need added to it.
 func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
-	files := maps.Clone(i.HostFileByImagePath)
-	for path, file := range i.HostFileByImagePath {
+	files := maps.Clone(i.HostFiles)
+	for path, file := range i.HostFiles {
 		if filepath.Dir(path) != "/usr/local/bin" && path != i.Entrypoint[0] {
 			continue
 		}
@@ -106,7 +106,7 @@ func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
 		}
 		maps.Copy(files, libraries)
 	}
-	i.HostFileByImagePath = files
+	i.HostFiles = files
 	return i, nil
 }
 

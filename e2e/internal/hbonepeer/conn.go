@@ -69,37 +69,36 @@ type Conn struct {
 	headerBlock   bytes.Buffer
 	done          chan struct{}
 
-	mu                       sync.Mutex
-	sendStateChanged         sync.Cond // signals changes to outBuf or send windows
-	outBuf                   []byte
-	headersFramesToSendLater []byte // see HeadersFrameDelay
-	streams                  map[uint32]*Stream
-	nextStreamID             uint32
-	goAwayReceived           bool
-	err                      error
-	recvWindow               receiveWindow
-	sendWindow               int64 // connection-level flow control
-	initialSendWindow        int64
-	peerMaxFrameSize         int
-	pingSentAt               time.Time
+	mu                sync.Mutex
+	sendStateChanged  sync.Cond // signals changes to outBuf or send windows
+	outBuf            []byte
+	delayedHeaders    []byte // see HeadersFrameDelay
+	streams           map[uint32]*Stream
+	nextStreamID      uint32
+	goAwayReceived    bool
+	err               error
+	recvWindow        receiveWindow
+	sendWindow        int64 // connection-level flow control
+	initialSendWindow int64
+	peerMaxFrameSize  int
+	pingSentAt        time.Time
 }
 
 // A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
-	availableBytes            int64 // bytes that the peer may still send
-	bytesAwaitingWindowUpdate int64
+	availableBytes int64 // bytes that the peer may still send
+	unacked        int64
 }
 
 // recordBytesRead records that n more bytes have been read. It returns the
 // increment to send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (c *receiveWindow) recordBytesRead(n int64) uint32 {
-	if c.bytesAwaitingWindowUpdate += n; c.bytesAwaitingWindowUpdate == 0 ||
-		c.bytesAwaitingWindowUpdate < c.availableBytes/2 {
+	if c.unacked += n; c.unacked == 0 || c.unacked < c.availableBytes/2 {
 		return 0
 	}
-	n = c.bytesAwaitingWindowUpdate
+	n = c.unacked
 	c.availableBytes += n
-	c.bytesAwaitingWindowUpdate = 0
+	c.unacked = 0
 	return uint32(n) // at most the window size
 }
 

@@ -140,7 +140,7 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	window(ConnWindowBytes - StreamWindowBytes)
 	s.Reset(http2.ErrCodeCancel)
 	c.mu.Lock()
-	left := c.recvWindow.availableBytes + c.recvWindow.bytesAwaitingWindowUpdate
+	left := c.recvWindow.availableBytes + c.recvWindow.unacked
 	c.mu.Unlock()
 	if left != ConnWindowBytes {
 		t.Errorf("%d bytes of the window were not released, want 0", ConnWindowBytes-left)

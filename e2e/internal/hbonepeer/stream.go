@@ -94,10 +94,10 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		return nil, err
 	}
 	if c.HeadersFrameDelay > 0 {
-		if len(c.headersFramesToSendLater) == 0 {
+		if len(c.delayedHeaders) == 0 {
 			time.AfterFunc(c.HeadersFrameDelay, c.flushDelayedHeaders)
 		}
-		c.headersFramesToSendLater = append(c.headersFramesToSendLater, c.outBuf[from:]...)
+		c.delayedHeaders = append(c.delayedHeaders, c.outBuf[from:]...)
 		c.outBuf = c.outBuf[:from]
 	}
 	return s, nil
@@ -108,8 +108,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outBuf = append(c.outBuf, c.headersFramesToSendLater...)
-	c.headersFramesToSendLater = nil
+	c.outBuf = append(c.outBuf, c.delayedHeaders...)
+	c.delayedHeaders = nil
 	c.sendStateChanged.Broadcast()
 }
 

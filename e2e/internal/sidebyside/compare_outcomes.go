@@ -70,10 +70,10 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 	}
 }
 
-// ServiceHCMWithoutLogsOrTracing finds, in the xDS resources r, the HTTP
-// connection manager that handles the test service's requests. It removes the
-// manager's tracing and access log settings and returns the manager.
-func ServiceHCMWithoutLogsOrTracing(r *testmesh.XDSResources) map[string]any {
+// QuietHCM finds, in the xDS resources r, the HTTP connection manager that
+// handles the test service's requests. It removes the manager's tracing and
+// access log settings and returns the manager.
+func QuietHCM(r *testmesh.XDSResources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l jsonObject) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(jsonObject)["filters"].([]any)[0].(jsonObject)["typed_config"].(jsonObject)
 	delete(hcm, "tracing")

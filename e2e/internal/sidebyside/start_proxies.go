@@ -217,7 +217,7 @@ func startEnvoy(ctx context.Context, s proxyproc.ProxySetup, runtime map[string]
 	return p, nil
 }
 
-var builtWaypointBinary struct {
+var waypointBinary struct {
 	sync.Once
 	path, dir string
 	err       error
@@ -227,8 +227,8 @@ var builtWaypointBinary struct {
 // built for them. Call it from TestMain in packages that use [Start].
 func Main(m *testing.M) {
 	code := m.Run()
-	if builtWaypointBinary.dir != "" {
-		_ = os.RemoveAll(builtWaypointBinary.dir) // the OS cleans up if this fails
+	if waypointBinary.dir != "" {
+		_ = os.RemoveAll(waypointBinary.dir) // the OS cleans up if this fails
 	}
 	os.Exit(code)
 }
@@ -240,17 +240,17 @@ func (s *ProxyUnderTest) HBONEAddress() string { return s.config.HBONEAddress() 
 // for all tests in the process.
 func WaypointBinary(t testing.TB) string {
 	t.Helper()
-	builtWaypointBinary.Do(func() {
+	waypointBinary.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		if builtWaypointBinary.dir, builtWaypointBinary.err = os.MkdirTemp("",
-			"waypoint-binary-"); builtWaypointBinary.err != nil {
+		if waypointBinary.dir, waypointBinary.err = os.MkdirTemp("",
+			"waypoint-binary-"); waypointBinary.err != nil {
 			return
 		}
-		builtWaypointBinary.path, builtWaypointBinary.err = proxyproc.WaypointBinary(ctx, builtWaypointBinary.dir)
+		waypointBinary.path, waypointBinary.err = proxyproc.WaypointBinary(ctx, waypointBinary.dir)
 	})
-	testutil.NoError(t, builtWaypointBinary.err)
-	return builtWaypointBinary.path
+	testutil.NoError(t, waypointBinary.err)
+	return waypointBinary.path
 }
 
 // Listen listens on a free port at the destination pod's address, for an

@@ -50,7 +50,7 @@ func (c *container) supervise(ctx context.Context) {
 		if err != nil {
 			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
-		policy := c.pod.currentDownwardAPIValues().pod.Spec.RestartPolicy
+		policy := c.pod.downwardValues().pod.Spec.RestartPolicy
 		restart := policy == corev1.RestartPolicyAlways ||
 			policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
 		if !restart {
@@ -191,7 +191,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 		default:
 		}
 	}
-	ip := c.pod.currentDownwardAPIValues().podIP.String()
+	ip := c.pod.downwardValues().podIP.String()
 	set := func(field *bool, value bool) {
 		c.pod.mu.Lock()
 		*field = value
@@ -257,7 +257,7 @@ func (c *container) prepareProcess() (processSpec, error) {
 	if err != nil {
 		return processSpec{}, err
 	}
-	f := c.pod.currentDownwardAPIValues()
+	f := c.pod.downwardValues()
 	env, lookup, err := c.environment(f, image)
 	if err != nil {
 		return processSpec{}, err

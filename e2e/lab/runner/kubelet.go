@@ -152,7 +152,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if err != nil {
 			return err
 		}
-		f := p.currentDownwardAPIValues()
+		f := p.downwardValues()
 		env, _, err := c.environment(f, image)
 		if err != nil {
 			return err

@@ -78,8 +78,8 @@ func (p *pod) stop(grace time.Duration) {
 	}
 }
 
-// currentDownwardAPIValues returns the current downward API view of the pod.
-func (p *pod) currentDownwardAPIValues() downwardAPI {
+// downwardValues returns the current downward API view of the pod.
+func (p *pod) downwardValues() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return downwardAPI{pod: p.apiObject, podIP: p.sandbox.IP, hostIP: p.runner.Network.NodeIP()}
@@ -143,7 +143,7 @@ func (p *pod) runContainers(ctx context.Context) {
 		err := p.setUp(working, source)
 		if err == nil && p.runner.AttachPodNetwork != nil {
 			var undo func()
-			if undo, err = p.runner.AttachPodNetwork(working, p.currentDownwardAPIValues().pod,
+			if undo, err = p.runner.AttachPodNetwork(working, p.downwardValues().pod,
 				p.sandbox); err == nil &&
 				undo != nil {
 				detach = undo
@@ -219,7 +219,7 @@ func applySysctls(s *corev1.PodSecurityContext) error {
 
 // updateStaleVolumes writes every volume that is not up to date.
 func (p *pod) updateStaleVolumes(ctx context.Context, source *volumeSource, generation int) error {
-	source.podInfo = p.currentDownwardAPIValues()
+	source.podInfo = p.downwardValues()
 	for _, v := range source.podInfo.pod.Spec.Volumes {
 		dir := p.volumeDir(v.Name)
 		if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -13,10 +13,10 @@ import (
 
 // An Image describes the local substitute for a container image.
 type Image struct {
-	// HostFileByImagePath maps absolute paths in the image to files on this
-	// machine. The image contains no other files, so a program must be static
-	// or have its libraries listed here.
-	HostFileByImagePath map[string]string
+	// HostFiles maps absolute paths in the image to files on this machine. The
+	// image contains no other files, so a program must be static or have its
+	// libraries listed here.
+	HostFiles map[string]string
 	// Entrypoint and Env have the same meaning as in an image's configuration.
 	// The container's command and env override them. The first element of
 	// Entrypoint must be an absolute path.
@@ -43,7 +43,7 @@ func mountRootFS(
 	// Create all plain files and mount points first. Nothing can be added after
 	// the read-only remount below.
 	targets := map[string]string{} // path in the container to source path
-	for inside, source := range image.HostFileByImagePath {
+	for inside, source := range image.HostFiles {
 		targets[inside] = source
 	}
 	for _, d := range bindMountedDevices {

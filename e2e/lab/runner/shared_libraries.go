@@ -7,8 +7,8 @@ import (
 )
 
 // SharedLibrariesNeededBy returns the shared libraries that program needs on
-// this machine, in the format of [Image.HostFileByImagePath]. It returns nil
-// for a static binary.
+// this machine, in the format of [Image.HostFiles]. It returns nil for a static
+// binary.
 func SharedLibrariesNeededBy(program string) (map[string]string, error) {
 	out, err := exec.Command("ldd", program).CombinedOutput()
 	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {

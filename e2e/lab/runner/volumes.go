@@ -16,9 +16,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// volumeFileContentsByPath holds the contents of a volume's files by relative
-// path.
-type volumeFileContentsByPath map[string][]byte
+// volumeFiles holds the contents of a volume's files by relative path.
+type volumeFiles map[string][]byte
 
 // A volumeSource reads the contents of a pod's volumes from the API.
 type volumeSource struct {
@@ -30,7 +29,7 @@ type volumeSource struct {
 }
 
 // read returns the files of v, or nil for an emptyDir.
-func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeFileContentsByPath, error) {
+func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeFiles, error) {
 	switch {
 	case v.EmptyDir != nil, v == corev1.VolumeSource{}: // emptyDir is the API's default
 		return nil, nil
@@ -42,7 +41,7 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	case v.DownwardAPI != nil:
 		return s.downwardAPIFiles(v.DownwardAPI.Items)
 	case v.Projected != nil:
-		all := volumeFileContentsByPath{}
+		all := volumeFiles{}
 		for _, source := range v.Projected.Sources {
 			part, err := s.readProjection(ctx, source)
 			if err != nil {
@@ -57,13 +56,11 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 	return nil, errors.New("this kind of volume is not known to the pod runner")
 }
 
-func (s *volumeSource) readProjection(
-	ctx context.Context, p corev1.VolumeProjection,
-) (volumeFileContentsByPath, error) {
+func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
 	switch {
 	case p.ServiceAccountToken != nil:
 		token, err := s.serviceAccountToken(ctx, p.ServiceAccountToken)
-		return volumeFileContentsByPath{p.ServiceAccountToken.Path: token}, err
+		return volumeFiles{p.ServiceAccountToken.Path: token}, err
 	case p.ConfigMap != nil:
 		return s.configMapFiles(ctx, p.ConfigMap.LocalObjectReference, p.ConfigMap.Items, p.ConfigMap.Optional)
 	case p.Secret != nil:
@@ -76,8 +73,8 @@ func (s *volumeSource) readProjection(
 
 func (s *volumeSource) configMapFiles(
 	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
-) (volumeFileContentsByPath, error) {
-	all := volumeFileContentsByPath{}
+) (volumeFiles, error) {
+	all := volumeFiles{}
 	object, err := s.client.CoreV1().ConfigMaps(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
 		return all, ignoreMissingIfOptional(err, optional)
@@ -93,10 +90,10 @@ func (s *volumeSource) configMapFiles(
 
 func (s *volumeSource) secretFiles(
 	ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool,
-) (volumeFileContentsByPath, error) {
+) (volumeFiles, error) {
 	object, err := s.client.CoreV1().Secrets(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
-		return volumeFileContentsByPath{}, ignoreMissingIfOptional(err, optional)
+		return volumeFiles{}, ignoreMissingIfOptional(err, optional)
 	}
 	return selectVolumeFilesByKey(object.Data, items, "Secret "+ref.Name, optional)
 }
@@ -111,12 +108,12 @@ func ignoreMissingIfOptional(err error, optional *bool) error {
 // selectVolumeFilesByKey returns the keys listed in items under their listed
 // paths, or all keys if items is empty.
 func selectVolumeFilesByKey(
-	all volumeFileContentsByPath, items []corev1.KeyToPath, objectName string, optional *bool,
-) (volumeFileContentsByPath, error) {
+	all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool,
+) (volumeFiles, error) {
 	if len(items) == 0 {
 		return all, nil
 	}
-	picked := volumeFileContentsByPath{}
+	picked := volumeFiles{}
 	for _, item := range items {
 		data, ok := all[item.Key]
 		if !ok && (optional == nil || !*optional) {
@@ -127,8 +124,8 @@ func selectVolumeFilesByKey(
 	return picked, nil
 }
 
-func (s *volumeSource) downwardAPIFiles(items []corev1.DownwardAPIVolumeFile) (volumeFileContentsByPath, error) {
-	all := volumeFileContentsByPath{}
+func (s *volumeSource) downwardAPIFiles(items []corev1.DownwardAPIVolumeFile) (volumeFiles, error) {
+	all := volumeFiles{}
 	for _, item := range items {
 		if item.FieldRef == nil {
 			return nil, fmt.Errorf("downward API file %q: resourceFieldRef is not known to the pod runner", item.Path)
@@ -177,7 +174,7 @@ const volumeDataSymlink = "..data"
 // It uses the kubelet's layout (name -> ..data/name, ..data -> ..N), because
 // programs that watch such files must handle that layout. It does nothing if
 // the files are unchanged.
-func writeVolumeAtomically(dir string, files volumeFileContentsByPath, generation int) error {
+func writeVolumeAtomically(dir string, files volumeFiles, generation int) error {
 	if isVolumeCurrent(dir, files) {
 		return nil
 	}
@@ -224,7 +221,7 @@ func writeVolumeAtomically(dir string, files volumeFileContentsByPath, generatio
 // isVolumeCurrent reports whether the volume directory dir already holds every
 // given file with the given contents. It does not detect extra files in dir,
 // because no supported volume source removes files.
-func isVolumeCurrent(dir string, files volumeFileContentsByPath) bool {
+func isVolumeCurrent(dir string, files volumeFiles) bool {
 	for path, data := range files {
 		held, err := os.ReadFile(filepath.Join(dir, volumeDataSymlink, path))
 		if err != nil || !bytes.Equal(held, data) {

@@ -58,7 +58,7 @@ type filterChainCase struct {
 }
 
 func (g *filterChainCase) applyToResources(r *testmesh.XDSResources) {
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	isRBAC := func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
 	for i, c := range g.Filters {

@@ -98,7 +98,7 @@ func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 		ServeTunnel: func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			address, ca := startTLSServer(t, s)
-			hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+			hcm := sidebyside.QuietHCM(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 				return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 			})

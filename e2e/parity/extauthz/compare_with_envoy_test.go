@@ -76,7 +76,7 @@ func addXDSResourcesForTestCases(
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method

@@ -55,7 +55,7 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 func configureCases(t *testing.T, r *testmesh.XDSResources, address string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method

@@ -167,7 +167,7 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: s.serve, PortProtocol: testmesh.HTTP2,
 				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-					hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+					hcm := sidebyside.QuietHCM(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 						return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 					})

@@ -64,7 +64,7 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 func configureCases(t *testing.T, r *testmesh.XDSResources, jwksAddr, log string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	hcm["access_log"] = []any{jsonObject{"name": "log", "typed_config": jsonObject{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
 		"log_format": jsonObject{

@@ -39,7 +39,7 @@ func hostForCase(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 func configureCases(t *testing.T, r *testmesh.XDSResources, service string, cases []scriptCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method

@@ -110,7 +110,7 @@ const (
 // one route for each case.
 func configureCases(r *testmesh.XDSResources, service string, cases []rateLimitCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(jsonObject{

@@ -44,7 +44,7 @@ type routingScenario struct {
 func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 func (s *routingScenario) applyToResources(r *testmesh.XDSResources) {
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	maps.Copy(hcm, s.Manager)
 	rc := hcm["route_config"].(jsonObject)
 	maps.Copy(rc, s.Routes)

@@ -41,7 +41,7 @@ func configurePlugin(t testing.TB, r *testmesh.XDSResources, service, health, mo
 	}
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("health", health, true))
-	hcm := sidebyside.ServiceHCMWithoutLogsOrTracing(r)
+	hcm := sidebyside.QuietHCM(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	}) // allow every method

@@ -14,7 +14,7 @@ import (
 )
 
 func checkCommand() *cobra.Command {
-	var q checkCmdState
+	var q checker
 	c := &cobra.Command{
 		Use:   "check -f <files> [--source …] [--method …] [--path …]",
 		Short: "Check whether policies allow a request",
@@ -42,9 +42,9 @@ the input is not enough to decide.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			q.input.addFileArgs(args)
-			versions, err := q.input.loadManifestsPerOverlay(cmd)
+			versions, err := q.input.loadOverlays(cmd)
 			if err == nil {
-				err = q.input.checkExcludesMatched()
+				err = q.input.checkExcludes()
 			}
 			if err != nil {
 				return err
@@ -76,7 +76,7 @@ the input is not enough to decide.`,
 // environment directory in versions. If all of them give the same result, it
 // prints that result once. Otherwise it prints each one's result. If their exit
 // codes would differ, the command exits with exitError.
-func (q *checkCmdState) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
+func (q *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes, decisions := map[string]bool{}, map[string]int{}
 	for i, v := range versions {
@@ -155,7 +155,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 		}
 	} else {
 		writeText(cmd.OutOrStdout(), r)
-		r.SkippedManifestFiles.writeIncompleteNotice(cmd.OutOrStdout(), "")
+		r.SkippedFiles.writeNotice(cmd.OutOrStdout(), "")
 		for _, w := range r.Warnings {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 		}
@@ -176,7 +176,7 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, writeText 
 // decision and its reason.
 func writeCheckResult(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	printResultsOfOtherPolicyActions(w, r)
+	printOtherActions(w, r)
 	writeClosestRule(w, "  ", r.ClosestAllowRule)
 	for _, u := range r.Unknowns {
 		fmt.Fprintf(w, "  %s (%s): %s\n", lint.EscapeControlChars(u.Object),
@@ -194,7 +194,7 @@ func writePossibleDecisions(w io.Writer, r *checkResult) {
 	for i := range r.PossibleDecisions {
 		p := &r.PossibleDecisions[i]
 		fmt.Fprintf(w, "  if %s: %s: %s\n", p.AppliesWhen, p.Decision, p.Reason)
-		writeClosestRule(w, "    ", p.AllowRuleClosestToMatching)
+		writeClosestRule(w, "    ", p.NearestAllow)
 	}
 }
 
@@ -213,9 +213,9 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	}
 }
 
-// printResultsOfOtherPolicyActions writes the outcomes of the CUSTOM, AUDIT and
-// dry-run policies in r.
-func printResultsOfOtherPolicyActions(w io.Writer, r *checkResult) {
+// printOtherActions writes the outcomes of the CUSTOM, AUDIT and dry-run
+// policies in r.
+func printOtherActions(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
 			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n",
@@ -241,8 +241,8 @@ func printResultsOfOtherPolicyActions(w io.Writer, r *checkResult) {
 }
 
 // String returns a one-line explanation of why the condition does not match.
-func (r *ruleConditionExplanation) String() string {
-	if r.Attribute == placeholderForPolicyWithoutRules {
+func (r *conditionResult) String() string {
+	if r.Attribute == noRulesPlaceholder {
 		return noRulesMessage
 	}
 	if r.AnyOf == nil {

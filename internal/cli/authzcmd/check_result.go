@@ -44,8 +44,8 @@ type checkResult struct {
 	Request           requestInfo   `json:"request"`
 	Warnings          []string      `json:"warnings,omitempty"`
 	Notes             []string      `json:"notes,omitempty"`
-	// SkippedManifestFiles is the relevant input that could not be evaluated.
-	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	// SkippedFiles is the relevant input that could not be evaluated.
+	SkippedFiles skippedFiles `json:"skippedInput,omitempty"`
 	// Unknowns lists the objects that could change the decision, but whose effect
 	// is not predicted.
 	Unknowns []unknownObject `json:"notEvaluated,omitempty"`
@@ -58,12 +58,12 @@ type checkResult struct {
 
 	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
 	// result at each proxy on the path, if there are several.
-	ResultsPerProxy       []proxyResult        `json:"way,omitempty"`
-	ResultsByPolicyAction []policyActionResult `json:"stages,omitempty"`
+	ResultsPerProxy []proxyResult        `json:"way,omitempty"`
+	Actions         []policyActionResult `json:"stages,omitempty"`
 	// UnappliedPolicies lists the policies, or single rules of policies, that
 	// do not apply to the request.
-	UnappliedPolicies        []inapplicablePolicy      `json:"notEnforcedHere,omitempty"`
-	WherePoliciesAreEnforced []policyEnforcementReport `json:"enforcement,omitempty"`
+	UnappliedPolicies []inapplicablePolicy      `json:"notEnforcedHere,omitempty"`
+	Enforcement       []policyEnforcementReport `json:"enforcement,omitempty"`
 }
 
 // An unknownObject is the JSON form of a [manifest.Unknown].
@@ -91,13 +91,13 @@ type proxySummary struct {
 // stated condition. It is used when the manifests are not enough to determine
 // whether that condition is true.
 type conditionalDecision struct {
-	AppliesWhen                string        `json:"when"` // the case in which Decision applies
-	Decision                   string        `json:"verdict"`
-	Reason                     string        `json:"because"`
-	DecidingPolicy             *policyRef    `json:"policy,omitempty"`
-	AllowRuleClosestToMatching *ruleResult   `json:"nearest,omitempty"`
-	ProxyThatDecided           *proxySummary `json:"by,omitempty"`
-	ResultAtEachProxy          []proxyResult `json:"way,omitempty"`
+	AppliesWhen       string        `json:"when"` // the case in which Decision applies
+	Decision          string        `json:"verdict"`
+	Reason            string        `json:"because"`
+	DecidingPolicy    *policyRef    `json:"policy,omitempty"`
+	NearestAllow      *ruleResult   `json:"nearest,omitempty"`
+	ProxyThatDecided  *proxySummary `json:"by,omitempty"`
+	ResultAtEachProxy []proxyResult `json:"way,omitempty"`
 }
 
 // A proxyResult is the decision of one proxy on the request path. For a proxy
@@ -191,27 +191,27 @@ type policyActionResult struct {
 
 type ruleResult struct {
 	policyRef
-	Matched             bool                       `json:"matched"`
-	IsClosestToMatching bool                       `json:"nearest,omitempty"`
-	Reasons             []ruleConditionExplanation `json:"reasons,omitempty"`
+	Matched             bool              `json:"matched"`
+	IsClosestToMatching bool              `json:"nearest,omitempty"`
+	Reasons             []conditionResult `json:"reasons,omitempty"`
 }
 
-// A ruleConditionExplanation explains why a request did or did not match one
-// condition of an AuthorizationPolicy rule. It holds the request attribute, its
-// expected and actual values, and the policy fields that define the condition.
+// A conditionResult explains why a request did or did not match one condition
+// of an AuthorizationPolicy rule. It holds the request attribute, its expected
+// and actual values, and the policy fields that define the condition.
 //
-// If AnyOf is set, the ruleConditionExplanation is a choice instead. Each
-// element of AnyOf is a group of conditions, and meeting all conditions of one
-// group is enough.
-type ruleConditionExplanation struct {
+// If AnyOf is set, the conditionResult is a choice instead. Each element of
+// AnyOf is a group of conditions, and meeting all conditions of one group is
+// enough.
+type conditionResult struct {
 	Attribute     string `json:"attribute,omitempty"`
 	ExpectedValue string `json:"wanted,omitempty"`
 	ActualValue   string `json:"got,omitempty"`
 	// RuleFieldPaths are the rule's fields that define the condition, such as
 	// to[0].operation.methods.
-	RuleFieldPaths []string                     `json:"fields,omitempty"`
-	Line           int                          `json:"line,omitempty"`
-	AnyOf          [][]ruleConditionExplanation `json:"anyOf,omitempty"`
+	RuleFieldPaths []string            `json:"fields,omitempty"`
+	Line           int                 `json:"line,omitempty"`
+	AnyOf          [][]conditionResult `json:"anyOf,omitempty"`
 }
 
 type inapplicablePolicy struct {
@@ -254,11 +254,11 @@ func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action
 	return p
 }
 
-// placeholderForPolicyWithoutRules is used in the explanation for a policy that
-// has no rules and therefore matches nothing. An explanation normally names the
-// request attribute that did not match, such as the path. This text is stored
-// in ruleConditionExplanation.Attribute instead.
-const placeholderForPolicyWithoutRules = "the number of rules"
+// noRulesPlaceholder is used in the explanation for a policy that has no rules
+// and therefore matches nothing. An explanation normally names the request
+// attribute that did not match, such as the path. This text is stored in
+// conditionResult.Attribute instead.
+const noRulesPlaceholder = "the number of rules"
 
 // noRulesMessage is printed as the reason why a request does not match a policy
 // that has no rules.
@@ -267,30 +267,30 @@ const noRulesMessage = "the policy has no rules"
 // isForPolicyWithoutRules reports whether p is the result for a policy without
 // rules. It returns false if p is nil.
 func (p *ruleResult) isForPolicyWithoutRules() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == placeholderForPolicyWithoutRules
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == noRulesPlaceholder
 }
 
 // convertMatchReasons converts the explanations in list from Envoy RBAC terms
 // to AuthorizationPolicy terms, for display. Each result also names the policy
 // fields that define its condition, such as to[0].operation.methods. source
 // identifies the policy rule.
-func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []ruleConditionExplanation {
-	var out []ruleConditionExplanation
+func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []conditionResult {
+	var out []conditionResult
 	for _, r := range list {
 		// istiod translates a policy without rules to one RBAC rule that never
 		// matches.
 		if r.Attribute == "any" && r.AnyOf == nil {
-			return []ruleConditionExplanation{{Attribute: placeholderForPolicyWithoutRules, ExpectedValue: "at least 1", ActualValue: "0"}}
+			return []conditionResult{{Attribute: noRulesPlaceholder, ExpectedValue: "at least 1", ActualValue: "0"}}
 		}
 		if r.AnyOf != nil {
-			var any [][]ruleConditionExplanation
+			var any [][]conditionResult
 			for _, alternative := range r.AnyOf {
 				any = append(any, s.convertMatchReasons(source, alternative))
 			}
-			out = append(out, ruleConditionExplanation{AnyOf: any})
+			out = append(out, conditionResult{AnyOf: any})
 			continue
 		}
-		one := ruleConditionExplanation{
+		one := conditionResult{
 			Attribute:     reasontext.AttributeName(r.Attribute),
 			ExpectedValue: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
 			ActualValue:   reasontext.FormatActualValue(r.Attribute, r.Got),

@@ -75,7 +75,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadManifestsAndCheckExcludes(cmd)
+	set, err := v.loadChecked(cmd)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	}
 	skipped := listSkippedManifestFiles(set, parseTargetFlag(v.TargetName, v.namespace)...)
 	for i := range out {
-		out[i].SkippedManifestFiles = skipped
+		out[i].SkippedFiles = skipped
 	}
 	text, err := marshalIndented(out)
 	if err == nil && v.outputFormat == "yaml" {
@@ -106,7 +106,7 @@ func (v *convertCmdState) run(cmd *cobra.Command) error {
 	if _, err = cmd.OutOrStdout().Write(text); err != nil {
 		return err
 	}
-	return skipped.errorIfAnyMayAffectResult()
+	return skipped.err()
 }
 
 // A convertedChain holds the Envoy filters that "waypoint authz convert"
@@ -123,8 +123,8 @@ type convertedChain struct {
 	// not apply to the target.
 	InapplicablePolicies []string `json:"skipped,omitempty"`
 	Notes                []string `json:"notes,omitempty"`
-	// SkippedManifestFiles is the relevant input that could not be converted.
-	SkippedManifestFiles unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	// SkippedFiles is the relevant input that could not be converted.
+	SkippedFiles skippedFiles `json:"skippedInput,omitempty"`
 }
 
 // convertToFilters translates the policies in set to the Envoy filters that
@@ -135,7 +135,7 @@ type convertedChain struct {
 func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}
-	if targets := proxypath.DestinationsAffectedByPolicies(set); v.TargetName == "" && len(targets) > 0 {
+	if targets := proxypath.AffectedDestinations(set); v.TargetName == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
 			c := v.TargetOptions
@@ -145,7 +145,7 @@ func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set
 	}
 	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.FindPossiblePaths(set, proxypath.ClientAndDestinationOptions{TargetOptions: c, SkipTargetNameCheck: v.TargetName == ""})
+		plan, err := proxypath.FindPossiblePaths(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.TargetName == ""})
 		if err != nil {
 			return nil, err
 		}
@@ -210,13 +210,13 @@ func (v *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.T
 	}
 	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 	if err != nil {
-		return nil, set.AddSourceLocationsToErrors(err)
+		return nil, set.LocateErrors(err)
 	}
 	tokens := target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // this command does not fetch keys
-	jwt, err := istio.Authenticate(set.ToIstioRequestAuthentications(), tokens)
+	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
 	if err != nil {
-		return nil, set.AddSourceLocationsToErrors(err)
+		return nil, set.LocateErrors(err)
 	}
 	var messages []proto.Message
 	if target.TCP {

@@ -20,14 +20,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A policyRecoveredFromRBAC is an AuthorizationPolicy that was reconstructed
-// from the RBAC rules of one or more filter chains.
-type policyRecoveredFromRBAC struct {
+// A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
+// RBAC rules of one or more filter chains.
+type recoveredPolicy struct {
 	decompile.RecoveredPolicy
 	sourceFilterChains []*manifest.FilterChain
-	// conflictingChainNames names the chains in which a policy of the same name
-	// has different rules.
-	conflictingChainNames []string
+	// conflicts names the chains in which a policy of the same name has
+	// different rules.
+	conflicts []string
 }
 
 // printPolicies reconstructs and prints the AuthorizationPolicies from which
@@ -59,16 +59,16 @@ func (v *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) e
 // recoverPolicies reconstructs the policies of all chains. A policy that
 // appears in several chains is returned once. The version from an HTTP chain is
 // preferred, because TCP chains lack the HTTP attributes.
-func recoverPolicies(chains []*manifest.FilterChain) []*policyRecoveredFromRBAC {
-	var out []*policyRecoveredFromRBAC
+func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
+	var out []*recoveredPolicy
 	for _, c := range chains {
 		for _, p := range decompile.RecoverPolicies(rbacFilters(c)) {
-			i := slices.IndexFunc(out, func(r *policyRecoveredFromRBAC) bool {
+			i := slices.IndexFunc(out, func(r *recoveredPolicy) bool {
 				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
 			})
 			if i < 0 {
 				out = append(out,
-					&policyRecoveredFromRBAC{RecoveredPolicy: p, sourceFilterChains: []*manifest.FilterChain{c}})
+					&recoveredPolicy{RecoveredPolicy: p, sourceFilterChains: []*manifest.FilterChain{c}})
 				continue
 			}
 			r := out[i]
@@ -77,7 +77,7 @@ func recoverPolicies(chains []*manifest.FilterChain) []*policyRecoveredFromRBAC 
 				r.RecoveredPolicy = p
 			case r.FromNetworkFilter == p.FromNetworkFilter &&
 				!equalRBACPolicies(r.OriginalRBACPolicies, p.OriginalRBACPolicies):
-				r.conflictingChainNames = append(r.conflictingChainNames, c.String())
+				r.conflicts = append(r.conflicts, c.String())
 			}
 			r.sourceFilterChains = append(r.sourceFilterChains, c)
 		}
@@ -151,16 +151,16 @@ func isAllowRBACWithoutPolicies(rules *rbacv3.RBAC) bool {
 
 // writeYAML writes the policy to w as YAML. If the rules cannot be expressed as
 // an AuthorizationPolicy, it writes the RBAC rules as a comment instead.
-func (r *policyRecoveredFromRBAC) writeYAML(w io.Writer) error {
+func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	var names []string
 	for _, c := range r.sourceFilterChains {
 		names = append(names, c.String())
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
-	if len(r.conflictingChainNames) > 0 {
+	if len(r.conflicts) > 0 {
 		fmt.Fprintf(w,
 			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
-				"changed between xDS pushes: %s\n", strings.Join(r.conflictingChainNames, ", "))
+				"changed between xDS pushes: %s\n", strings.Join(r.conflicts, ", "))
 	}
 	if r.FailureReason != "" {
 		return r.writeRawRBACAsYAMLComment(w)
@@ -181,7 +181,7 @@ func (r *policyRecoveredFromRBAC) writeYAML(w io.Writer) error {
 	return err
 }
 
-func (r *policyRecoveredFromRBAC) writeRawRBACAsYAMLComment(w io.Writer) error {
+func (r *recoveredPolicy) writeRawRBACAsYAMLComment(w io.Writer) error {
 	name := strings.TrimPrefix(r.Namespace+"/"+r.Name, "/")
 	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name,
 		r.Spec.GetAction(), r.FailureReason)
@@ -204,7 +204,7 @@ func (r *policyRecoveredFromRBAC) writeRawRBACAsYAMLComment(w io.Writer) error {
 }
 
 // toManifest returns the policy as a Kubernetes object that kubectl can apply.
-func (r *policyRecoveredFromRBAC) toManifest() (map[string]any, error) {
+func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 	spec := proto.CloneOf(r.Spec)
 	if labels, ok := r.selectorLabels(); ok {
 		spec.Selector = &typev1beta1.WorkloadSelector{MatchLabels: labels}
@@ -232,7 +232,7 @@ func (r *policyRecoveredFromRBAC) toManifest() (map[string]any, error) {
 // The labels are known only if "waypoint authz convert" generated the filters.
 // A sidecar's config_dump does not record them. In that case the result is a
 // placeholder label that the Kubernetes API server rejects.
-func (r *policyRecoveredFromRBAC) selectorLabels() (labels map[string]string, ok bool) {
+func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 	if r.sourceFilterChains[0].ListenerName == "virtualInbound" {
 		return map[string]string{"app": "<label of the pods>"}, true
 	}
@@ -265,7 +265,7 @@ func (r *policyRecoveredFromRBAC) selectorLabels() (labels map[string]string, ok
 // apply to the whole waypoint, and the result is one Gateway or GatewayClass
 // reference. istiod's filter chains do not record the Gateway's name, so it
 // defaults to "waypoint".
-func (r *policyRecoveredFromRBAC) targetRefs() []*typev1beta1.PolicyTargetReference {
+func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 	var out []*typev1beta1.PolicyTargetReference
 	for _, c := range r.sourceFilterChains {
 		o := filterChainTargetResource(c)
@@ -310,7 +310,7 @@ func filterChainTargetResource(c *manifest.FilterChain) istio.Object {
 // writeRecoveredPoliciesJSON writes the policies to w as a Kubernetes List. It
 // omits rules that cannot be expressed as an AuthorizationPolicy and returns an
 // error for them.
-func writeRecoveredPoliciesJSON(w io.Writer, all []*policyRecoveredFromRBAC) error {
+func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
 	items := []any{}
 	var problems []error
 	for _, r := range all {

@@ -27,21 +27,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A diffCommandRunner holds the flags and state of one run of "waypoint authz
-// diff". In its two-element arrays, index 0 is the old input and index 1 is the
-// new input.
-type diffCommandRunner struct {
+// A differ holds the flags and state of one run of "waypoint authz diff". In
+// its two-element arrays, index 0 is the old input and index 1 is the new
+// input.
+type differ struct {
 	inputFlags
 	targetFlags
-	pathNormalization    string
-	podDataplaneModeFlag string
+	pathNormalization string
+	dataplane         string
 	// podDataplaneMode is the parsed value of --pods.
-	podDataplaneMode           istio.Mode
-	maxRequestsPerTarget       int
-	outputFormat               string
-	oldAndNewInputNames        [2]string // the two command-line arguments
-	oldAndNewManifests         [2]*manifest.Set
-	oldAndNewPathNormalization [2]pathnorm.Options
+	podDataplaneMode istio.Mode
+	maxRequests      int
+	outputFormat     string
+	inputNames       [2]string // the two command-line arguments
+	sets             [2]*manifest.Set
+	normalization    [2]pathnorm.Options
 	// changedPolicies is the set of policies that differ between the two
 	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
@@ -50,13 +50,13 @@ type diffCommandRunner struct {
 	hasUnpairedVariant bool // an overlay exists on one side only
 	searched           bool // some comparison generated requests
 	listRepeats        bool // report a change for every target that has it
-	// uncomparedTargetMessages has a message for each target that was not
-	// compared because its enforcing proxies could not be determined.
-	uncomparedTargetMessages []string
-	// unevaluatedInputFiles lists the unevaluated input files that differ
-	// between the two sides or that could hide the effect of a change.
-	unevaluatedInputFiles unevaluatedManifestFiles
-	clients               [][]string // see policydiff.Options
+	// uncompared has a message for each target that was not compared because
+	// its enforcing proxies could not be determined.
+	uncompared []string
+	// skipped lists the unevaluated input files that differ between the two
+	// sides or that could hide the effect of a change.
+	skipped skippedFiles
+	clients [][]string // see policydiff.Options
 	// oldNames maps the name of each renamed target to its name in the old input.
 	oldNames map[string]string
 	// unknownMessages describes the unknown objects on the changed paths.
@@ -64,7 +64,7 @@ type diffCommandRunner struct {
 }
 
 func diffCommand() *cobra.Command {
-	var r diffCommandRunner
+	var r differ
 	c := &cobra.Command{
 		Use:   "diff <old> <new>",
 		Short: "Find requests whose decision changes between two sets of policies",
@@ -95,8 +95,8 @@ invalid or a change could not be compared.`,
 	}
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
-	c.Flags().IntVar(&r.maxRequestsPerTarget, "limit", witness.DefaultMaxRequests,
+	c.Flags().StringVar(&r.dataplane, "pods", "", dataplaneHelp)
+	c.Flags().IntVar(&r.maxRequests, "limit", witness.DefaultMaxRequests,
 		"maximum number of requests to generate per target")
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
 		"request comment)")
@@ -104,10 +104,10 @@ invalid or a change could not be compared.`,
 	return c
 }
 
-// A changedDecisionsForServices holds the authorization decisions that differ
-// between the old and the new policies, for a group of Services or workloads to
-// which the same policies apply.
-type changedDecisionsForServices struct {
+// A serviceChanges holds the authorization decisions that differ between the
+// old and the new policies, for a group of Services or workloads to which the
+// same policies apply.
+type serviceChanges struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
@@ -115,12 +115,12 @@ type changedDecisionsForServices struct {
 	CheckCommandLines []string `json:"commands"`
 }
 
-func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
+func (r *differ) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case r.outputFormat != "text" && r.outputFormat != "json" && r.outputFormat != "markdown":
 		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.outputFormat)
-	case r.maxRequestsPerTarget < 1:
-		return fmt.Errorf("invalid --limit %d: must be at least 1", r.maxRequestsPerTarget)
+	case r.maxRequests < 1:
+		return fmt.Errorf("invalid --limit %d: must be at least 1", r.maxRequests)
 	case len(r.files) > 0:
 		return errors.New("diff does not accept -f; pass the inputs as arguments: diff <old> <new>")
 	}
@@ -128,8 +128,8 @@ func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	var err error
-	if r.podDataplaneMode, err = (&flagsForSelectingProxy{
-		podDataplaneModeFlag: r.podDataplaneModeFlag,
+	if r.podDataplaneMode, err = (&proxyFlags{
+		dataplane: r.dataplane,
 	}).podDataplaneMode(); err != nil {
 		return err
 	}
@@ -137,40 +137,38 @@ func (r *diffCommandRunner) run(cmd *cobra.Command, args []string) error {
 	r.quiet = true
 	var sides [2][]manifest.OverlayManifests
 	for i, arg := range args {
-		r.oldAndNewInputNames[i], r.files = arg, []string{arg}
+		r.inputNames[i], r.files = arg, []string{arg}
 		var err error
-		if sides[i], err = r.loadManifestsPerOverlay(cmd); err != nil {
+		if sides[i], err = r.loadOverlays(cmd); err != nil {
 			return err
 		}
 	}
 	r.manifestCache = nil // release the cache, which is large
-	if err := r.checkExcludesMatched(); err != nil {
+	if err := r.checkExcludes(); err != nil {
 		return err
 	}
 	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
 }
 
-// A kustomizeOverlayBeforeAndAfter holds the old and the new Kubernetes
-// resources of one kustomize overlay or environment.
-type kustomizeOverlayBeforeAndAfter struct {
-	dirRelativeToInputRoot string
-	oldAndNewManifests     [2]*manifest.Set
+// A overlayPair holds the old and the new Kubernetes resources of one kustomize
+// overlay or environment.
+type overlayPair struct {
+	dir  string
+	sets [2]*manifest.Set
 }
 
 // matchOldAndNewOverlays matches each kustomize overlay or environment of the
 // old input with the one of the new input that has the same relative directory.
 // If one input has only a single set of manifests, that set is matched with
 // every overlay of the other input.
-func (r *diffCommandRunner) matchOldAndNewOverlays(
-	cmd *cobra.Command, sides [2][]manifest.OverlayManifests,
-) []kustomizeOverlayBeforeAndAfter {
+func (r *differ) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []overlayPair {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
-		if rest, err := filepath.Rel(r.oldAndNewInputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
+		if rest, err := filepath.Rel(r.inputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
 		}
 		return ""
 	}
-	var out []kustomizeOverlayBeforeAndAfter
+	var out []overlayPair
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
@@ -187,8 +185,8 @@ func (r *diffCommandRunner) matchOldAndNewOverlays(
 				// side, or has no counterpart.
 				continue
 			}
-			pair := kustomizeOverlayBeforeAndAfter{dirRelativeToInputRoot: relativeDir(i, v)}
-			pair.oldAndNewManifests[i], pair.oldAndNewManifests[1-i] = v.Set, other[max(at, 0)].Set
+			pair := overlayPair{dir: relativeDir(i, v)}
+			pair.sets[i], pair.sets[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
 	}
@@ -208,12 +206,12 @@ type overlayDiffReport struct {
 // overlay or environment, and prints the authorization decisions that change.
 // Overlays with identical changes are reported together. Overlays without
 // changes are omitted, unless no overlay has changes.
-func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomizeOverlayBeforeAndAfter) error {
+func (r *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error {
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
 		variantRun := *r
-		if variantRun.oldAndNewManifests = pair.oldAndNewManifests; len(pairs) > 1 {
-			variantRun.overlayName = pair.dirRelativeToInputRoot
+		if variantRun.sets = pair.sets; len(pairs) > 1 {
+			variantRun.overlayName = pair.dir
 		}
 		one, err := variantRun.buildReport()
 		if err != nil {
@@ -226,7 +224,7 @@ func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomiz
 		} else {
 			all = append(all, one)
 		}
-		one.overlayDirs = append(one.overlayDirs, cmp.Or(pair.dirRelativeToInputRoot, "the base files"))
+		one.overlayDirs = append(one.overlayDirs, cmp.Or(pair.dir, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all),
 		func(o *overlayDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
@@ -257,17 +255,17 @@ func (r *diffCommandRunner) compareOverlays(cmd *cobra.Command, pairs []kustomiz
 	return nil
 }
 
-// buildReport compares the old and the new policies in r.oldAndNewManifests,
-// and returns the formatted output and the exit code.
-func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
+// buildReport compares the old and the new policies in r.sets, and returns the
+// formatted output and the exit code.
+func (r *differ) buildReport() (*overlayDiffReport, error) {
 	var err error
-	for i, set := range r.oldAndNewManifests {
+	for i, set := range r.sets {
 		// What only one side defines does not exist on the other.
-		other := r.oldAndNewManifests[1-i]
+		other := r.sets[1-i]
 		set.AbsentGateways = other.Mesh.Gateways
 		set.HasAllAuthentications = set.HasAllAuthentications || other.HasAllAuthentications ||
 			len(other.Authentications) > 0
-		if r.oldAndNewPathNormalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
+		if r.normalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
 			return nil, err
 		}
 	}
@@ -275,8 +273,8 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.unevaluatedInputFiles = r.relevantSkippedFiles(found)
-	out := &overlayDiffReport{changeKey: r.unevaluatedInputFiles.joinRelevantFileNames()}
+	r.skipped = r.relevantSkippedFiles(found)
+	out := &overlayDiffReport{changeKey: r.skipped.relevantNames()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -286,18 +284,18 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 	switch r.outputFormat {
 	case "json":
 		err = encodeJSON(&b, struct {
-			Differences  []*changedDecisionsForServices `json:"differences"`
-			OldNames     map[string]string              `json:"oldNames,omitempty"`
-			NotCompared  []string                       `json:"notCompared"`
-			SkippedInput unevaluatedManifestFiles       `json:"skippedInput,omitempty"`
-		}{found, r.oldNames, r.describeInputMissingFromDiff(), r.unevaluatedInputFiles})
+			Differences  []*serviceChanges `json:"differences"`
+			OldNames     map[string]string `json:"oldNames,omitempty"`
+			NotCompared  []string          `json:"notCompared"`
+			SkippedInput skippedFiles      `json:"skippedInput,omitempty"`
+		}{found, r.oldNames, r.describeMissing(), r.skipped})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
 		r.writeText(&b, found)
 	}
 	switch {
-	case r.unevaluatedInputFiles.anyMayAffectResult():
+	case r.skipped.anyRelevant():
 		out.exitCode = exitError
 	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
@@ -309,13 +307,13 @@ func (r *diffCommandRunner) buildReport() (*overlayDiffReport, error) {
 }
 
 // isIncomplete reports whether something changed whose effect was not compared.
-func (r *diffCommandRunner) isIncomplete() bool {
-	return r.unevaluatedInputFiles.anyMayAffectResult() || len(r.unknownMessages)+len(r.uncomparedPolicies()) > 0 ||
-		len(r.uncomparedTargetMessages) > 0 && len(r.changedPolicies) > 0
+func (r *differ) isIncomplete() bool {
+	return r.skipped.anyRelevant() || len(r.unknownMessages)+len(r.uncomparedPolicies()) > 0 ||
+		len(r.uncompared) > 0 && len(r.changedPolicies) > 0
 }
 
-func hasDecisionChanges(found []*changedDecisionsForServices) bool {
-	return slices.ContainsFunc(found, func(d *changedDecisionsForServices) bool { return len(d.Changes) > 0 })
+func hasDecisionChanges(found []*serviceChanges) bool {
+	return slices.ContainsFunc(found, func(d *serviceChanges) bool { return len(d.Changes) > 0 })
 }
 
 // relevantSkippedFiles returns the manifest files that could not be loaded and
@@ -323,7 +321,7 @@ func hasDecisionChanges(found []*changedDecisionsForServices) bool {
 // the old and the new manifests. An unchanged file is included if it applies to
 // the same destination as an edited policy, because it could hide the edit's
 // effect.
-func (r *diffCommandRunner) relevantSkippedFiles(found []*changedDecisionsForServices) unevaluatedManifestFiles {
+func (r *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -332,28 +330,28 @@ func (r *diffCommandRunner) relevantSkippedFiles(found []*changedDecisionsForSer
 			}
 		}
 	}
-	var out unevaluatedManifestFiles
+	var out skippedFiles
 	listed := map[string]bool{}
 	for _, i := range []int{1, 0} {
-		set, other := r.oldAndNewManifests[i], map[[sha256.Size]byte]int{}
-		for _, k := range r.oldAndNewManifests[1-i].SkippedInputs {
+		set, other := r.sets[i], map[[sha256.Size]byte]int{}
+		for _, k := range r.sets[1-i].SkippedInputs {
 			other[k.Digest]++
 		}
 		for _, k := range listSkippedManifestFiles(set, parseTargetFlag(r.TargetName, r.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.DiffersBetweenOldAndNew, k.MayAffectResult = true,
-					k.MayAffectResult || k.ImpactOnAuthorization == manifest.ImpactEnforcingProxies
+				k.Changed, k.MayAffectResult = true,
+					k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
-					return set.SkippedManifestMayAffectTarget(&k.SkippedManifest, o)
+					return set.MayAffectTarget(&k.Skipped, o)
 				}):
 				k.MayAffectResult = !hasDecisionChanges(found)
 			default:
 				continue
 			}
-			name, err := filepath.Rel(r.oldAndNewInputNames[i], k.File)
+			name, err := filepath.Rel(r.inputNames[i], k.File)
 			if err != nil {
 				name = k.File
 			}
@@ -370,31 +368,31 @@ func (r *diffCommandRunner) relevantSkippedFiles(found []*changedDecisionsForSer
 // diff compares authorization decisions. If the --for flag is set, the result
 // is only that name. Otherwise it lists every destination in the old or the new
 // manifests.
-func (r *diffCommandRunner) targetNames() ([]string, error) {
+func (r *differ) targetNames() ([]string, error) {
 	if r.TargetName != "" {
 		var errs []error
-		for i := range r.oldAndNewManifests { // the target may exist in only one input
-			if _, err := proxypath.FindPossiblePaths(r.oldAndNewManifests[i],
+		for i := range r.sets { // the target may exist in only one input
+			if _, err := proxypath.FindPossiblePaths(r.sets[i],
 				r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", r.oldAndNewInputNames[i], err))
+				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
 			}
 		}
-		if len(errs) == len(r.oldAndNewManifests) {
+		if len(errs) == len(r.sets) {
 			return nil, errs[0]
 		}
 		return []string{r.TargetName}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(parallelMap(r.oldAndNewManifests[:], proxypath.DestinationsAffectedByPolicies)...) {
+	for _, o := range slices.Concat(parallelMap(r.sets[:], proxypath.AffectedDestinations)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && len(r.oldAndNewManifests[0].Mesh.Workloads)+len(r.oldAndNewManifests[1].Mesh.Workloads) == 0 &&
-		!listSkippedManifestFiles(r.oldAndNewManifests[0]).anyMayAffectResult() &&
-		!listSkippedManifestFiles(r.oldAndNewManifests[1]).anyMayAffectResult() {
-		for _, set := range r.oldAndNewManifests {
+	if len(out) == 0 && len(r.sets[0].Mesh.Workloads)+len(r.sets[1].Mesh.Workloads) == 0 &&
+		!listSkippedManifestFiles(r.sets[0]).anyRelevant() &&
+		!listSkippedManifestFiles(r.sets[1]).anyRelevant() {
+		for _, set := range r.sets {
 			if len(set.Policies) == 0 &&
 				(len(set.FilterChains) > 0 ||
-					len(r.oldAndNewManifests[0].Policies)+len(r.oldAndNewManifests[1].Policies) == 0) {
+					len(r.sets[0].Policies)+len(r.sets[1].Policies) == 0) {
 				return nil, noPoliciesError(set, "diff")
 			}
 		}
@@ -407,15 +405,15 @@ func (r *diffCommandRunner) targetNames() ([]string, error) {
 
 // proxyPathOptions returns the options for finding the proxies on the path to
 // the named target.
-func (r *diffCommandRunner) proxyPathOptions(name string, tcp bool) proxypath.ClientAndDestinationOptions {
-	o := proxypath.ClientAndDestinationOptions{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
+func (r *differ) proxyPathOptions(name string, tcp bool) proxypath.Options {
+	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
 	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
 
 // compareTargets returns the decision changes for all targets. Targets that
 // have the same policies are compared once and share a result.
-func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, error) {
+func (r *differ) compareTargets() ([]*serviceChanges, error) {
 	targets, err := r.targetNames()
 	if err != nil {
 		return nil, err
@@ -423,7 +421,7 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.clients = policydiff.GroupClients(r.oldAndNewManifests[0], r.oldAndNewManifests[1], r.podDataplaneMode)
+	r.clients = policydiff.GroupClients(r.sets[0], r.sets[1], r.podDataplaneMode)
 	r.findRenames()
 	targets = r.withNewNames(targets)
 	all := slices.Concat(parallelMap(targets, r.prepareComparisons)...)
@@ -435,12 +433,12 @@ func (r *diffCommandRunner) compareTargets() ([]*changedDecisionsForServices, er
 	slices.SortStableFunc(all, func(a, b comparison) int {
 		return cmp.Compare(strconv.FormatBool(a.secondary), strconv.FormatBool(b.secondary))
 	})
-	var out []*changedDecisionsForServices
-	known := map[string]*changedDecisionsForServices{}
+	var out []*serviceChanges
+	known := map[string]*serviceChanges{}
 	reported := map[[2]policydiff.AuthzOutcome]bool{}
 	for _, c := range all {
 		if c.err != nil && r.TargetName == "" && !errors.As(c.err, new(manifest.Errors)) {
-			r.uncomparedTargetMessages = appendUnique(r.uncomparedTargetMessages,
+			r.uncompared = appendUnique(r.uncompared,
 				[]string{fmt.Sprintf("%s was not compared: %v", c.target, c.err)})
 			continue
 		}
@@ -484,13 +482,13 @@ type comparison struct {
 	err     error
 }
 
-func (r *diffCommandRunner) prepareComparisons(target string) []comparison {
+func (r *differ) prepareComparisons(target string) []comparison {
 	return r.preparePair(cmp.Or(r.oldNames[target], target), target)
 }
 
 // preparePair returns the comparisons of target with old in the old input.
-func (r *diffCommandRunner) preparePair(old, target string) (out []comparison) {
-	all := policydiff.TrafficTo(r.parseTarget(target), r.oldAndNewManifests[0], r.oldAndNewManifests[1])
+func (r *differ) preparePair(old, target string) (out []comparison) {
+	all := policydiff.TrafficTo(r.parseTarget(target), r.sets[0], r.sets[1])
 	if r.TCP {
 		i := max(slices.IndexFunc(all, func(t policydiff.Traffic) bool { return t.TCP }), 0)
 		all = []policydiff.Traffic{{TCP: true, Options: all[i].Options}}
@@ -498,13 +496,13 @@ func (r *diffCommandRunner) preparePair(old, target string) (out []comparison) {
 	names := [2]string{old, target}
 	for _, t := range all {
 		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
-		c.MaxRequests, c.Clients, c.FindBypasses = r.maxRequestsPerTarget, r.clients, true
-		for i, set := range r.oldAndNewManifests {
+		c.MaxRequests, c.Clients, c.FindBypasses = r.maxRequests, r.clients, true
+		for i, set := range r.sets {
 			c.sides[i] = policydiff.PolicyRevision{
-				Manifests: set, PathOptions: r.oldAndNewPathNormalization[i],
+				Manifests: set, PathOptions: r.normalization[i],
 				Options: r.proxyPathOptions(names[i], t.TCP),
 			}
-			c.sides[i].Options.SkipTargetNameCheck = true
+			c.sides[i].Options.SkipNameCheck = true
 		}
 		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
 			func(policy string) bool { return r.changedPolicies[policy] })
@@ -514,7 +512,7 @@ func (r *diffCommandRunner) preparePair(old, target string) (out []comparison) {
 }
 
 // parseTarget returns the object that a valid target name refers to.
-func (r *diffCommandRunner) parseTarget(name string) istio.Object {
+func (r *differ) parseTarget(name string) istio.Object {
 	if o, err := manifest.ParseObjectInNamespace(name, r.namespace); err == nil {
 		return o
 	}
@@ -528,9 +526,9 @@ func (r *diffCommandRunner) parseTarget(name string) istio.Object {
 // furtherComparisons returns the comparisons for the Services and pod addresses
 // that are not among targets. A route, a PeerAuthentication or a label can
 // change their decisions too.
-func (r *diffCommandRunner) furtherComparisons(targets []string) []comparison {
+func (r *differ) furtherComparisons(targets []string) []comparison {
 	var names []string
-	for _, set := range r.oldAndNewManifests {
+	for _, set := range r.sets {
 		for _, o := range policydiff.Destinations(set) {
 			names = append(names, manifest.ObjectName(o))
 		}
@@ -548,10 +546,10 @@ func (r *diffCommandRunner) furtherComparisons(targets []string) []comparison {
 
 // compare runs c. It adds the changes to reported, and omits those that are
 // already there if c is secondary.
-func (r *diffCommandRunner) compare(
+func (r *differ) compare(
 	c *comparison, reported map[[2]policydiff.AuthzOutcome]bool,
-) (d *changedDecisionsForServices, err error) {
-	d = &changedDecisionsForServices{
+) (d *serviceChanges, err error) {
+	d = &serviceChanges{
 		Targets: []string{c.target}, Protocol: "HTTP", Report: &policydiff.Report{}, CheckCommandLines: []string{},
 	}
 	if c.TCP {
@@ -608,13 +606,13 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 
 // findChangedPolicies sets r.changedPolicies to the policies that differ
 // between the two inputs. It returns an error if any policy is invalid.
-func (r *diffCommandRunner) findChangedPolicies() error {
+func (r *differ) findChangedPolicies() error {
 	r.changedPolicies, r.comparedPolicies = map[string]bool{}, map[string]bool{}
-	for i, set := range r.oldAndNewManifests {
+	for i, set := range r.sets {
 		var errs []error
 		for j := range set.Policies {
 			p := &set.Policies[j].Policy
-			other := r.oldAndNewManifests[1-i].Policy(p.Namespace, p.Name)
+			other := r.sets[1-i].Policy(p.Namespace, p.Name)
 			changed := other == nil || !proto.Equal(p.Spec, other.Spec) ||
 				p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
@@ -626,7 +624,7 @@ func (r *diffCommandRunner) findChangedPolicies() error {
 			}
 		}
 		if err := errors.Join(errs...); err != nil {
-			return set.AddSourceLocationsToErrors(err)
+			return set.LocateErrors(err)
 		}
 	}
 	return nil
@@ -634,13 +632,13 @@ func (r *diffCommandRunner) findChangedPolicies() error {
 
 // checkCommandLine returns the "waypoint authz check" command that evaluates q
 // for target against the new input.
-func (r *diffCommandRunner) checkCommandLine(target string, q *query.Query) string {
-	s := "waypoint authz check -f " + query.ShellQuote(r.oldAndNewInputNames[1]) + " --for " + query.ShellQuote(target)
+func (r *differ) checkCommandLine(target string, q *query.Query) string {
+	s := "waypoint authz check -f " + query.ShellQuote(r.inputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {
 		s += " --waypoint " + query.ShellQuote(r.Waypoint)
 	}
-	if r.podDataplaneModeFlag != "" {
-		s += " --pods " + r.podDataplaneModeFlag
+	if r.dataplane != "" {
+		s += " --pods " + r.dataplane
 	}
 	if r.pathNormalization != "" {
 		s += " --path-normalization " + query.ShellQuote(r.pathNormalization)

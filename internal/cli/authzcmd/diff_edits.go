@@ -9,16 +9,16 @@ import (
 )
 
 // findRenames sets r.oldNames.
-func (r *diffCommandRunner) findRenames() {
+func (r *differ) findRenames() {
 	r.oldNames = map[string]string{}
-	for is, was := range policydiff.Renames(r.oldAndNewManifests[0], r.oldAndNewManifests[1]) {
+	for is, was := range policydiff.Renames(r.sets[0], r.sets[1]) {
 		r.oldNames[manifest.ObjectName(is)] = manifest.ObjectName(was)
 	}
 }
 
 // withNewNames returns the sorted set of targets, in which those that were
 // renamed have their new names.
-func (r *diffCommandRunner) withNewNames(targets []string) []string {
+func (r *differ) withNewNames(targets []string) []string {
 	newNames := map[string][]string{}
 	for is, was := range r.oldNames {
 		newNames[was] = append(newNames[was], is)
@@ -37,9 +37,9 @@ func (r *diffCommandRunner) withNewNames(targets []string) []string {
 }
 
 // aliasComparisons compares each new Service with the others for its pods.
-func (r *diffCommandRunner) aliasComparisons(targets []string) (out []comparison) {
-	aliases := policydiff.Aliases(r.oldAndNewManifests[0], r.oldAndNewManifests[1])
-	for _, added := range policydiff.Destinations(r.oldAndNewManifests[1]) {
+func (r *differ) aliasComparisons(targets []string) (out []comparison) {
+	aliases := policydiff.Aliases(r.sets[0], r.sets[1])
+	for _, added := range policydiff.Destinations(r.sets[1]) {
 		name := manifest.ObjectName(added)
 		if r.oldNames[name] != "" || r.TargetName != "" && r.parseTarget(targets[0]) != added {
 			continue
@@ -68,7 +68,7 @@ func keepGains(report *policydiff.Report, old string) {
 
 // describeEdits returns a line for each edited policy, and for each renamed
 // target whose decisions change. It formats names with quote.
-func (r *diffCommandRunner) describeEdits(found []*changedDecisionsForServices, quote func(string) string) []string {
+func (r *differ) describeEdits(found []*serviceChanges, quote func(string) string) []string {
 	var renames, edits []string
 	effect := map[string]bool{} // true if the edit affects any target
 	targets := map[string][]string{}
@@ -88,7 +88,7 @@ func (r *diffCommandRunner) describeEdits(found []*changedDecisionsForServices, 
 			if _, known := effect[line]; !known {
 				edits = append(edits, line)
 			}
-			effect[line] = effect[line] || e.AffectsAuthzDecisions
+			effect[line] = effect[line] || e.AffectsDecisions
 			if e.AttachmentOnly {
 				targets[line] = append(targets[line], d.Targets...)
 			}

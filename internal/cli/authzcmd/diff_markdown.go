@@ -16,7 +16,7 @@ const maxTableRows = 50
 // A decisionChangeRow is one row of a Markdown table: a decision change and the
 // targets that it applies to.
 type decisionChangeRow struct {
-	*changedDecisionsForServices
+	*serviceChanges
 	*policydiff.DecisionChange
 	checkCommandLine string
 }
@@ -24,7 +24,7 @@ type decisionChangeRow struct {
 // writeMarkdown writes the diff as a pull request comment. It lists the
 // requests that gain access first, then those that lose access, and then the
 // remaining changes and notes.
-func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisionsForServices) {
+func (r *differ) writeMarkdown(w io.Writer, found []*serviceChanges) {
 	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {
@@ -40,7 +40,7 @@ func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisions
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.unevaluatedInputFiles.anyMayAffectResult() || r.isIncomplete() && !hasDecisionChanges(found) {
+	if r.skipped.anyRelevant() || r.isIncomplete() && !hasDecisionChanges(found) {
 		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed through input that was not "+
 			"compared. It is listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {
@@ -53,7 +53,7 @@ func (r *diffCommandRunner) writeMarkdown(w io.Writer, found []*changedDecisions
 		writeChangeTable(w, part.title, part.rows)
 	}
 	edits := r.describeEdits(found, markdownCode)
-	notCompared := r.describeInputMissingFromDiff()
+	notCompared := r.describeMissing()
 	if len(edits)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForServices) {
+func (r *differ) writeText(w io.Writer, found []*serviceChanges) {
 	changes, requests, truncated := 0, 0, false
 	for _, d := range found {
 		if len(d.Changes) > 0 {
@@ -30,7 +30,7 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 	for _, description := range r.describeEdits(found, lint.EscapeControlChars) {
 		fmt.Fprintln(w, description)
 	}
-	notCompared := r.describeInputMissingFromDiff()
+	notCompared := r.describeMissing()
 	for _, description := range notCompared {
 		fmt.Fprintln(w, description)
 	}
@@ -60,17 +60,16 @@ func (r *diffCommandRunner) writeText(w io.Writer, found []*changedDecisionsForS
 	}
 }
 
-// describeInputMissingFromDiff returns a message for each part of the input
-// whose effect the diff does not show. These are targets and files that were
-// not evaluated, policies that apply to no compared target, and
-// RequestAuthentications.
-func (r *diffCommandRunner) describeInputMissingFromDiff() []string {
-	out := append([]string{}, slices.Concat(r.uncomparedTargetMessages, r.unknownMessages)...)
-	for _, k := range r.unevaluatedInputFiles {
+// describeMissing returns a message for each part of the input whose effect the
+// diff does not show. These are targets and files that were not evaluated,
+// policies that apply to no compared target, and RequestAuthentications.
+func (r *differ) describeMissing() []string {
+	out := append([]string{}, slices.Concat(r.uncompared, r.unknownMessages)...)
+	for _, k := range r.skipped {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
 		if k.NotDeployed {
 			description = " "
-		} else if k.DiffersBetweenOldAndNew {
+		} else if k.Changed {
 			description = " changed, but was not compared: it "
 		}
 		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))
@@ -80,7 +79,7 @@ func (r *diffCommandRunner) describeInputMissingFromDiff() []string {
 
 // uncomparedPolicies returns a message for each changed policy whose effect the
 // diff does not show in full. With --for, other targets do not count.
-func (r *diffCommandRunner) uncomparedPolicies() (out []string) {
+func (r *differ) uncomparedPolicies() (out []string) {
 	policy := func(kind, name, cause string, before, after proto.Message) {
 		description := "changed"
 		switch {
@@ -94,7 +93,7 @@ func (r *diffCommandRunner) uncomparedPolicies() (out []string) {
 		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, description, cause))
 	}
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
-	for i, set := range r.oldAndNewManifests {
+	for i, set := range r.sets {
 		for j := range set.Policies {
 			if p := &set.Policies[j]; r.TargetName == "" && !r.comparedPolicies[p.Namespace+"/"+p.Name] {
 				policies[i][p.Namespace+"/"+p.Name] = p.Spec

@@ -43,9 +43,9 @@ type policyMisconfiguration struct {
 	Fix   string `json:"fix,omitempty"`
 }
 
-// findProxiesEnforcingEachPolicy returns, for each policy in the input, the
-// proxies that enforce it.
-func (s *proxyAuthzConfig) findProxiesEnforcingEachPolicy() []policyEnforcementReport {
+// findEnforcers returns, for each policy in the input, the proxies that enforce
+// it.
+func (s *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
 	mesh := s.manifests.Mesh
 	mesh.Policies = s.manifests.IstioPolicies()
 	if s.target != nil {
@@ -113,16 +113,16 @@ func describeMissingResource(o istio.Object) string {
 func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	others := map[string]bool{}
 	for _, n := range r.UnappliedPolicies {
-		if skipReasonMeansOtherTarget(n.Reason) {
+		if isOtherTarget(n.Reason) {
 			others[n.Namespace+"/"+n.Name] = true
 		}
 	}
 	withPitfalls := 0
 	title := "\nWhere each policy is enforced\n"
 	unknown := unresolvedPolicyGroups{}
-	for i := range r.WherePoliciesAreEnforced {
-		e := &r.WherePoliciesAreEnforced[i]
-		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.addPolicyIfProxyIsUnknown(e) {
+	for i := range r.Enforcement {
+		e := &r.Enforcement[i]
+		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.add(e) {
 			continue
 		} else if other {
 			if withPitfalls++; withPitfalls > 4*maxListedItems {
@@ -149,7 +149,7 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 		fmt.Fprintf(w,
 			"  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
 	}
-	unknown.printOneLinePerMissingResource(w, title)
+	unknown.print(w, title)
 }
 
 // unresolvedPolicyGroups collects the policies for which the manifests are too
@@ -157,35 +157,35 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 // the missing resource, so that one message can cover all policies with the
 // same cause.
 type unresolvedPolicyGroups struct {
-	missingResourcesInOrder      []string
-	policyNamesByMissingResource map[string][]string
+	missing  []string
+	policies map[string][]string
 }
 
-// addPolicyIfProxyIsUnknown adds the policy in e to q if no enforcing proxy was
-// found for it and some relevant resources are missing from the manifests. It
-// returns true if it added the policy. A policy with misconfiguration warnings
-// is never added, because it needs an individual report.
-func (q *unresolvedPolicyGroups) addPolicyIfProxyIsUnknown(e *policyEnforcementReport) bool {
+// add adds the policy in e to q if no enforcing proxy was found for it and some
+// relevant resources are missing from the manifests. It returns true if it
+// added the policy. A policy with misconfiguration warnings is never added,
+// because it needs an individual report.
+func (q *unresolvedPolicyGroups) add(e *policyEnforcementReport) bool {
 	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false
 	}
-	if q.policyNamesByMissingResource == nil {
-		q.policyNamesByMissingResource = map[string][]string{}
+	if q.policies == nil {
+		q.policies = map[string][]string{}
 	}
 	cause := e.describeEnforcingProxies()
-	if q.policyNamesByMissingResource[cause] == nil {
-		q.missingResourcesInOrder = append(q.missingResourcesInOrder, cause)
+	if q.policies[cause] == nil {
+		q.missing = append(q.missing, cause)
 	}
-	q.policyNamesByMissingResource[cause] = append(q.policyNamesByMissingResource[cause], e.Namespace+"/"+e.Name)
+	q.policies[cause] = append(q.policies[cause], e.Namespace+"/"+e.Name)
 	return true
 }
 
-// printOneLinePerMissingResource prints one line for each resource that is
-// missing from the manifests. Each line names a few of the policies whose
-// enforcing proxies cannot be determined without that resource.
-func (q *unresolvedPolicyGroups) printOneLinePerMissingResource(w io.Writer, title string) {
-	for _, cause := range q.missingResourcesInOrder {
-		names := q.policyNamesByMissingResource[cause]
+// print prints one line for each resource that is missing from the manifests.
+// Each line names a few of the policies whose enforcing proxies cannot be
+// determined without that resource.
+func (q *unresolvedPolicyGroups) print(w io.Writer, title string) {
+	for _, cause := range q.missing {
+		names := q.policies[cause]
 		if more := len(names) - maxListedItems; more > 1 {
 			names = append(names[:maxListedItems:maxListedItems], fmt.Sprintf("and %d more", more))
 		}

@@ -19,7 +19,7 @@ import (
 // A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	requestAsSeenByProxy checkCmdState
+	request checker
 	// proxy is nil for a filter chain from a config_dump, and when no proxy
 	// enforces any policy.
 	proxy *proxypath.Proxy
@@ -30,28 +30,27 @@ type proxyDecision struct {
 // which the request would not reach.
 type proxyChainResult struct {
 	appliesWhenText string
-	// isForSubsetOfPods is true if this is one of several paths that all exist,
-	// each for different pods.
-	isForSubsetOfPods bool
-	proxyDecisions    []*proxyDecision
-	// indexOfFinalDecision is the index in proxies of the proxy that makes the
-	// decision.
-	indexOfFinalDecision int
+	// somePods is true if this is one of several paths that all exist, each for
+	// different pods.
+	somePods       bool
+	proxyDecisions []*proxyDecision
+	// final is the index in proxies of the proxy that makes the decision.
+	final int
 }
 
 func (o *proxyChainResult) finalDecision() *proxyDecision {
-	return o.proxyDecisions[o.indexOfFinalDecision]
+	return o.proxyDecisions[o.final]
 }
 
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
-func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
+func (q *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
 	pods, err := q.proxy.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
 	}
-	options := proxypath.ClientAndDestinationOptions{
+	options := proxypath.Options{
 		TargetOptions: q.proxy.TargetOptions, Port: q.request.Port, ClientIdentity: q.request.ClientIdentity, DefaultPodMode: pods,
 		Anonymous: !q.fromGateway,
 	}
@@ -61,7 +60,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 	if err != nil {
 		return nil, nil, err
 	}
-	if judge.URLPathNormalization, err = normalizationOptions(q.manifests, q.proxy.pathNormalization); err != nil {
+	if judge.Normalization, err = normalizationOptions(q.manifests, q.proxy.pathNormalization); err != nil {
 		return nil, nil, err
 	}
 	plan = plan.For(&q.request.Query)
@@ -85,21 +84,21 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 		return nil, nil, err
 	}
 	var all []proxyChainResult
-	for i, evaluated := range evaluation.ProxyResultsForEachPath {
+	for i, evaluated := range evaluation.Results {
 		o := proxyChainResult{
-			appliesWhenText:   plan.Paths[i].AppliesWhenText,
-			isForSubsetOfPods: plan.VariesOnlyByDestinationPod,
+			appliesWhenText: plan.Paths[i].AppliesWhenText,
+			somePods:        plan.VariesOnlyByPod,
 		}
-		decider := proxypath.ResultOfDecidingProxy(evaluated)
+		decider := proxypath.DecidingResult(evaluated)
 		for j := range evaluated {
 			a := proxies[evaluated[j].Proxy]
 			a.populateFromProxyResult(c, &evaluated[j])
 			if o.proxyDecisions = append(o.proxyDecisions, a); &evaluated[j] == decider {
-				o.indexOfFinalDecision = j
+				o.final = j
 			}
 		}
 		if len(evaluated) == 0 {
-			a, err := q.decideWhenNoProxyHasPolicies(plan)
+			a, err := q.decideWithoutPolicies(plan)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -129,7 +128,7 @@ func (q *checkCmdState) evaluateProxyPaths(c *cobra.Command) (*checkResult, []pr
 // There are no notes if the user specified a client. If that client is such a
 // gateway, the rewrite has already been applied to the request. For any other
 // client, the rewrite is irrelevant.
-func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
+func (q *checker) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.request.ClientIdentity != "" || q.request.Query.IsTCPConnection {
 		return nil, nil
 	}
@@ -165,28 +164,26 @@ func (q *checkCmdState) describeURLRewritesAtGateways(c *cobra.Command, destinat
 //
 // Set first for the first proxy only. That call compiles every policy in the
 // manifests, not just those for p, so that all invalid policies are reported.
-func (q *checkCmdState) newProxyDecision(
-	plan *proxypath.PossibleProxyChains, p *proxypath.Proxy, first bool,
-) (*proxyDecision, error) {
-	a := &proxyDecision{requestAsSeenByProxy: *q, proxy: p}
+func (q *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+	a := &proxyDecision{request: *q, proxy: p}
 	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
 	}
 	policies := q.manifests.PoliciesFor(&p.Target.Target)
 	if first {
-		s.notes, s.requestedServicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
+		s.notes, s.servicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
 		policies = q.manifests.IstioPolicies()
 	}
 	if err := q.proxy.compilePolicies(s, policies); err != nil {
 		return nil, err
 	}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Query = s, p.ToRequestAsReceived(q.request.Query)
-	if a.requestAsSeenByProxy.request.Path != q.request.Path || a.requestAsSeenByProxy.request.Host != q.request.Host {
+	a.request.authzContext, a.request.request.Query = s, p.ToRequestAsReceived(q.request.Query)
+	if a.request.request.Path != q.request.Path || a.request.request.Host != q.request.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.requestAsSeenByProxy.request.Path, cmp.Or(a.requestAsSeenByProxy.request.Host, "none")))
+			a.request.request.Path, cmp.Or(a.request.request.Host, "none")))
 	}
-	a.checkResult = a.requestAsSeenByProxy.newUndecidedResult()
+	a.checkResult = a.request.newUndecidedResult()
 	return a, nil
 }
 
@@ -196,12 +193,12 @@ func (q *checkCmdState) newProxyDecision(
 // reason.
 func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
 	if queryAtProxy.Claims == nil {
-		a.requestAsSeenByProxy.request.token = ""
+		a.request.request.token = ""
 	}
-	a.requestAsSeenByProxy.request.Query = *queryAtProxy
-	a.requestAsSeenByProxy.request.Claims = nil
-	rejected, err := a.requestAsSeenByProxy.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.requestAsSeenByProxy.request.Claims; rejected {
+	a.request.request.Query = *queryAtProxy
+	a.request.request.Claims = nil
+	rejected, err := a.request.simulateJWTFilter(a.checkResult)
+	if queryAtProxy.Claims = a.request.request.Claims; rejected {
 		return a.Reason, err
 	}
 	return "", err
@@ -213,10 +210,10 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // denies or rejects it.
 func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.requestAsSeenByProxy.request.ToAuthzRequest(
-		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
+	request, err := a.request.request.ToAuthzRequest(
+		a.request.authzContext.normalization)
 	if err == nil {
-		a.Request = a.requestAsSeenByProxy.describeRequest(request)
+		a.Request = a.request.describeRequest(request)
 	}
 	switch {
 	case p.RejectionReason != "":
@@ -226,13 +223,13 @@ func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 	case evaluated.RejectReason != "":
 		a.setRejected(cmp.Or(a.HTTPStatus, 400), evaluated.RejectReason)
 	default:
-		a.requestAsSeenByProxy.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
-		a.requestAsSeenByProxy.describeDecision(c, a.checkResult, evaluated.Request)
+		a.request.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
+		a.request.describeDecision(c, a.checkResult, evaluated.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
-		if p.PrecedingWaypointIdentity != "" {
-			proxyName += ", which sees the waypoint " + p.PrecedingWaypointIdentity + " as the client"
+		if p.WaypointIdentity != "" {
+			proxyName += ", which sees the waypoint " + p.WaypointIdentity + " as the client"
 		}
 		a.Reason = "at " + proxyName + ": " + a.Reason
 		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
@@ -240,7 +237,7 @@ func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 		}
 		a.DecidingProxy = &proxySummary{
 			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
-			ClientIdentity: a.requestAsSeenByProxy.request.ClientIdentity,
+			ClientIdentity: a.request.request.ClientIdentity,
 		}
 	}
 }
@@ -256,15 +253,15 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 			a.DecidingPolicy.Namespace +
 			"/" + a.DecidingPolicy.Name
 	}
-	if p.PrecedingWaypointIdentity != "" && !p.Target.TCP {
+	if p.WaypointIdentity != "" && !p.Target.TCP {
 		a.HTTPStatus = 503 // the waypoint cannot connect upstream
 	}
 }
 
-// decideWhenNoProxyHasPolicies returns the decision for a request that passes
-// no proxy with policies. It still compiles the policies, so that errors in the
-// input are reported.
-func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossibleProxyChains) (*proxyDecision, error) {
+// decideWithoutPolicies returns the decision for a request that passes no proxy
+// with policies. It still compiles the policies, so that errors in the input
+// are reported.
+func (q *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
 			Version: q.proxy.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
@@ -272,27 +269,27 @@ func (q *checkCmdState) decideWhenNoProxyHasPolicies(plan *proxypath.PossiblePro
 	}
 	s := &proxyAuthzConfig{
 		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort,
-		requestedServicePort: plan.DestinationPort, isTCP: q.request.IsTCPConnection,
+		servicePort: plan.DestinationPort, isTCP: q.request.IsTCPConnection,
 		notes: plan.AssumptionNotes,
 	}
 	if err := q.proxy.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
 	s.authzChain, s.noProxyEvaluatesRequest = nil, true
-	a := &proxyDecision{requestAsSeenByProxy: *q}
-	a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Port = s, plan.DestinationPort
+	a := &proxyDecision{request: *q}
+	a.request.authzContext, a.request.request.Port = s, plan.DestinationPort
 	var err error
-	a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(nil)
+	a.checkResult, err = a.request.evaluateChain(nil)
 	return a, err
 }
 
-// chooseProxyPathToDisplay picks one result to show when a request could follow
-// several routes through the proxies and all routes give the same decision. It
-// prefers the first route on which the deciding proxy has any policies. If
-// there is none, it returns the first route.
-func chooseProxyPathToDisplay(all []proxyChainResult) *proxyChainResult {
+// displayedPath picks one result to show when a request could follow several
+// routes through the proxies and all routes give the same decision. It prefers
+// the first route on which the deciding proxy has any policies. If there is
+// none, it returns the first route.
+func displayedPath(all []proxyChainResult) *proxyChainResult {
 	for i := range all {
-		if len(all[i].finalDecision().requestAsSeenByProxy.authzContext.authzChain) > 0 {
+		if len(all[i].finalDecision().request.authzContext.authzChain) > 0 {
 			return &all[i]
 		}
 	}
@@ -304,7 +301,7 @@ func chooseProxyPathToDisplay(all []proxyChainResult) *proxyChainResult {
 // combined decision is DEPENDS, which means that it cannot be determined from
 // the manifests.
 func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
-	path := chooseProxyPathToDisplay(all)
+	path := displayedPath(all)
 	first := path.finalDecision()
 	out := *first.checkResult
 	// A dry-run denial matters at any proxy, not only at the one that decides.
@@ -316,7 +313,7 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 	if pathsDisagree {
 		out = checkResult{Decision: undeterminedDecisionLabel, Target: first.Target, Request: first.Request}
 		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
-		if path.isForSubsetOfPods {
+		if path.somePods {
 			out.Reason = "the decision differs between pods"
 		}
 	}
@@ -330,13 +327,13 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 			d := o.finalDecision()
 			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
 				AppliesWhen: o.appliesWhenText, Decision: d.Decision, Reason: d.Reason,
-				DecidingPolicy:             d.DecidingPolicy,
-				AllowRuleClosestToMatching: d.ClosestAllowRule, ProxyThatDecided: d.DecidingProxy,
+				DecidingPolicy: d.DecidingPolicy,
+				NearestAllow:   d.ClosestAllowRule, ProxyThatDecided: d.DecidingProxy,
 			})
 		}
 	}
 	switch {
-	case all[0].isForSubsetOfPods:
+	case all[0].somePods:
 	case out.Decision == undeterminedDecisionLabel &&
 		slices.ContainsFunc(all, func(o proxyChainResult) bool {
 			return proxypath.ConditionVariesByPort(o.appliesWhenText)

@@ -19,25 +19,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// A checkCmdState holds the flags and state of one run of "waypoint authz
-// check" or "waypoint authz explain": the input, the target and the request to
-// evaluate.
-type checkCmdState struct {
+// A checker holds the flags and state of one run of "waypoint authz check" or
+// "waypoint authz explain": the input, the target and the request to evaluate.
+type checker struct {
 	input             inputFlags
-	proxy             flagsForSelectingProxy
+	proxy             proxyFlags
 	request           requestFlags
 	outputFormat      string
 	maxExplainedRules int // rules to explain per action; 0 for all
-	// userLimitedRulesShown is true if the user passed --nearest, which then
-	// also limits actions with few rules.
-	userLimitedRulesShown bool
-	manifests             *manifest.Set
-	authzContext          *proxyAuthzConfig
+	// nearestSet is true if the user passed --nearest, which then also limits
+	// actions with few rules.
+	nearestSet   bool
+	manifests    *manifest.Set
+	authzContext *proxyAuthzConfig
 	// fromGateway is true if the client is a gateway whose identity is unknown.
 	fromGateway bool
 }
 
-func (q *checkCmdState) register(c *cobra.Command) {
+func (q *checker) register(c *cobra.Command) {
 	q.input.register(c)
 	q.proxy.register(c)
 	q.request.register(c)
@@ -59,12 +58,12 @@ const (
 
 // maxRulesShownPerAction returns the maximum number of policy rules that
 // "waypoint authz explain" shows for each action, such as ALLOW or DENY.
-func (q *checkCmdState) maxRulesShownPerAction() int {
+func (q *checker) maxRulesShownPerAction() int {
 	maxRules := 0
 	for i := range q.authzContext.authzChain {
 		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
 	}
-	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.userLimitedRulesShown {
+	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.nearestSet {
 		return math.MaxInt
 	}
 	return q.maxExplainedRules
@@ -73,11 +72,11 @@ func (q *checkCmdState) maxRulesShownPerAction() int {
 // evaluate loads the manifests and evaluates the request against their
 // policies. It returns the overall result, and a decision for each sequence of
 // proxies that the request may pass through.
-func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
+func (q *checker) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
 	if q.outputFormat != "text" && q.outputFormat != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
 	}
-	q.userLimitedRulesShown = c.Flags().Changed("nearest")
+	q.nearestSet = c.Flags().Changed("nearest")
 	if q.maxExplainedRules < 0 {
 		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
 	}
@@ -87,7 +86,7 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 	}
 	q.proxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
 	if q.manifests == nil {
-		if q.manifests, err = q.input.loadManifestsAndCheckExcludes(c); err != nil {
+		if q.manifests, err = q.input.loadChecked(c); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -105,13 +104,13 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 	if err != nil {
 		return nil, nil, err
 	}
-	if target := all[0].finalDecision().requestAsSeenByProxy.authzContext.target; target != nil {
+	if target := all[0].finalDecision().request.authzContext.target; target != nil {
 		notes, err := q.describeURLRewritesAtGateways(c, target.Object)
 		if err != nil {
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
-		out.markUncertainIfFilesWereSkipped(q.manifests, target)
+		out.applySkipped(q.manifests, target)
 	}
 	return out, all, nil
 }
@@ -119,8 +118,8 @@ func (q *checkCmdState) evaluate(c *cobra.Command) (*checkResult, []proxyChainRe
 // evaluateConfigDumpChains evaluates the request against the selected filter
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
-func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
-	subjects, err := q.proxy.authzConfigsFromEnvoyConfigDump(q.manifests, q.request.Port)
+func (q *checker) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
+	subjects, err := q.proxy.configsFromDump(q.manifests, q.request.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -128,10 +127,10 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChain
 	var names []string
 	same := true
 	for _, s := range subjects {
-		a := &proxyDecision{requestAsSeenByProxy: *q}
-		a.requestAsSeenByProxy.authzContext, a.requestAsSeenByProxy.request.Port, a.requestAsSeenByProxy.request.IsTCPConnection = s,
+		a := &proxyDecision{request: *q}
+		a.request.authzContext, a.request.request.Port, a.request.request.IsTCPConnection = s,
 			s.destinationPort, s.isTCP
-		if a.checkResult, err = a.requestAsSeenByProxy.evaluateChain(c); err != nil {
+		if a.checkResult, err = a.request.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
@@ -139,14 +138,14 @@ func (q *checkCmdState) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChain
 		}
 		same = same && a.Decision == first.Decision && a.Reason == first.Reason &&
 			reflect.DeepEqual(a.CustomPolicy, first.CustomPolicy)
-		names = append(names, chainNameWithLocation(s.configDumpFilterChain))
+		names = append(names, chainNameWithLocation(s.dumpChain))
 	}
 	if !same {
 		return nil, ambiguousChainError(names)
 	}
 	if len(subjects) > 1 {
 		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
-			"for all of them", len(subjects), first.requestAsSeenByProxy.authzContext.configDumpFilterChain))
+			"for all of them", len(subjects), first.request.authzContext.dumpChain))
 	}
 	return []proxyChainResult{{proxyDecisions: []*proxyDecision{first}}}, nil
 }
@@ -155,11 +154,11 @@ const nulInPathReason = "the path contains a NUL byte, so the request is rejecte
 
 // newUndecidedResult returns a result in which the target, the notes and the
 // warnings are set, but not the decision.
-func (q *checkCmdState) newUndecidedResult() *checkResult {
+func (q *checker) newUndecidedResult() *checkResult {
 	s := q.authzContext
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.request.requestWarnings()}
-	if s.requestedServicePort != 0 {
-		out.Notes = append(out.Notes, s.warningsForUnknownServicePort(s.requestedServicePort)...)
+	if s.servicePort != 0 {
+		out.Notes = append(out.Notes, s.warningsForUnknownServicePort(s.servicePort)...)
 	}
 	return out
 }
@@ -167,13 +166,13 @@ func (q *checkCmdState) newUndecidedResult() *checkResult {
 // evaluateChain evaluates the request against a single filter chain instead of
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
-func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
+func (q *checker) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	s, out := q.authzContext, q.newUndecidedResult()
 	rejected, err := q.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
 	}
-	request, err := q.request.ToAuthzRequest(s.pathNormalizationOptions)
+	request, err := q.request.ToAuthzRequest(s.normalization)
 	switch {
 	case errors.Is(err, query.ErrInvalidPath):
 		out.setRejected(400, nulInPathReason)
@@ -191,7 +190,7 @@ func (q *checkCmdState) evaluateChain(c *cobra.Command) (*checkResult, error) {
 // describeDecision evaluates request against one proxy's compiled policies and
 // stores the decision in out. It also adds the reasons for the decision, the
 // dry-run result, and warnings such as a possible path bypass.
-func (q *checkCmdState) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
+func (q *checker) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.authzContext
 	x := s.authzChain.ExplainTop(request, q.maxRulesShownPerAction())
 	s.copyDecisionToResult(out, &x)
@@ -219,7 +218,7 @@ func (out *checkResult) setRejected(status int, because string) {
 // simulateJWTFilter simulates the JWT filter and sets the request's claims. It
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
-func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
+func (q *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.JWTRuleSettings
 	// No proxy here sees HTTP or tokens.
 	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() || q.request.IsTCPConnection {
@@ -245,7 +244,7 @@ func (q *checkCmdState) simulateJWTFilter(out *checkResult) (rejected bool, err 
 		}
 	}
 	if q.request.token == "" {
-		if name := jwtsim.FindHeaderThatLooksLikeJWT(&q.request.Query); name != "" {
+		if name := jwtsim.FindTokenHeader(&q.request.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
 				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
@@ -288,8 +287,8 @@ func (s *proxyAuthzConfig) describeTarget() targetInfo {
 	if s.isTCP {
 		i.Protocol, i.PathNormalization = "TCP", ""
 	}
-	if s.configDumpFilterChain != nil {
-		i.FilterChainName = s.configDumpFilterChain.String()
+	if s.dumpChain != nil {
+		i.FilterChainName = s.dumpChain.String()
 		return i
 	}
 	i.ResourceName = manifest.ObjectName(s.target.Object)
@@ -299,7 +298,7 @@ func (s *proxyAuthzConfig) describeTarget() targetInfo {
 	return i
 }
 
-func (q *checkCmdState) describeRequest(r *authz.Request) requestInfo {
+func (q *checker) describeRequest(r *authz.Request) requestInfo {
 	i := requestInfo{SourceIdentity: q.request.Identity(), Port: q.request.Port, SNI: q.request.ServerName}
 	if r.SourceIP.IsValid() {
 		i.SourceIP = r.SourceIP.String()
@@ -432,7 +431,7 @@ func (s *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
 // missingAttributeNotes returns a note that lists the request attributes that
 // the policies use but the user did not specify. It returns nil if there are
 // none.
-func (q *checkCmdState) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
+func (q *checker) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
 	var names, flags []string
 	unknown := false
 	note := func(e *authz.Explanation) {

@@ -16,7 +16,7 @@ import (
 )
 
 func explainCommand() *cobra.Command {
-	var q checkCmdState
+	var q checker
 	c := &cobra.Command{
 		Use:   "explain -f <files> [--source …] [--method …] [--path …]",
 		Short: "Explain, rule by rule, why a request is allowed or denied",
@@ -69,9 +69,9 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 		}
 	}
 	if out.Decision != undeterminedDecisionLabel {
-		out.ResultsByPolicyAction = chooseProxyPathToDisplay(all).finalDecision().ResultsByPolicyAction
+		out.Actions = displayedPath(all).finalDecision().Actions
 	}
-	first := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
+	first := all[0].proxyDecisions[0].request.authzContext
 	for _, k := range unappliedPolicies(all) {
 		n := inapplicablePolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
@@ -80,12 +80,12 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 		out.UnappliedPolicies = append(out.UnappliedPolicies, n)
 	}
 	if first.compiledRules != nil {
-		out.WherePoliciesAreEnforced = first.findProxiesEnforcingEachPolicy()
-		for i := range out.WherePoliciesAreEnforced {
+		out.Enforcement = first.findEnforcers()
+		for i := range out.Enforcement {
 			// The text output shows few entries, and looks up their lines when
 			// it prints them.
-			if all[0].proxyDecisions[0].requestAsSeenByProxy.outputFormat == "json" {
-				out.WherePoliciesAreEnforced[i].setMisconfigurationLineNumbers(first.manifests)
+			if all[0].proxyDecisions[0].request.outputFormat == "json" {
+				out.Enforcement[i].setMisconfigurationLineNumbers(first.manifests)
 			}
 		}
 	}
@@ -101,16 +101,14 @@ func (a *proxyDecision) explainPolicyActions() error {
 	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.requestAsSeenByProxy.request.ToAuthzRequest(
-		a.requestAsSeenByProxy.authzContext.pathNormalizationOptions)
+	request, err := a.request.request.ToAuthzRequest(
+		a.request.authzContext.normalization)
 	if err != nil {
 		return err
 	}
-	x := a.requestAsSeenByProxy.authzContext.authzChain.ExplainTop(request,
-		a.requestAsSeenByProxy.maxRulesShownPerAction())
+	x := a.request.authzContext.authzChain.ExplainTop(request, a.request.maxRulesShownPerAction())
 	for i := range x.Stages {
-		a.ResultsByPolicyAction = append(a.ResultsByPolicyAction,
-			a.requestAsSeenByProxy.authzContext.explainRulesOfRBACFilter(&x, i)...)
+		a.Actions = append(a.Actions, a.request.authzContext.explainRulesOfRBACFilter(&x, i)...)
 	}
 	return nil
 }
@@ -121,12 +119,12 @@ func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxyDecisions {
 		p := proxyResult{
-			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.ResultsByPolicyAction,
+			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.Actions,
 		}
 		if a.proxy != nil {
 			p.Proxy = proxySummary{
 				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
-				ClientIdentity: a.requestAsSeenByProxy.request.ClientIdentity,
+				ClientIdentity: a.request.request.ClientIdentity,
 			}
 		}
 		out = append(out, p)
@@ -210,7 +208,7 @@ func describePolicyActionEffect(allowed bool, action, verb string) string {
 
 func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
-	printResultsOfOtherPolicyActions(w, r)
+	printOtherActions(w, r)
 	if r.HTTPStatus != 0 {
 		fmt.Fprintf(w, "  The client receives %s\n",
 			strings.TrimSpace(fmt.Sprintf("status %d. %s", r.HTTPStatus, formatResponseDetails(r.ResponseCodeDetails))))
@@ -219,7 +217,7 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 	}
 	// all paths have the same decision.
 	if len(all) > 1 && r.Decision != undeterminedDecisionLabel {
-		all = []proxyChainResult{*chooseProxyPathToDisplay(all)}
+		all = []proxyChainResult{*displayedPath(all)}
 	}
 	for i := range all {
 		if all[i].appliesWhenText != "" {
@@ -228,7 +226,7 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 		all[i].writeProxySections(w)
 	}
 	writeUnappliedPolicies(w, r)
-	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].requestAsSeenByProxy.manifests)
+	writeEnforcingProxies(w, r, all[0].proxyDecisions[0].request.manifests)
 }
 
 // writeProxySections writes a section for the first proxy on the path and for
@@ -236,7 +234,7 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 func (o *proxyChainResult) writeProxySections(w io.Writer) {
 	denied := false
 	for i, a := range o.proxyDecisions {
-		if i > 0 && len(a.ResultsByPolicyAction) == 0 {
+		if i > 0 && len(a.Actions) == 0 {
 			continue
 		}
 		heading := "For " + a.Target.describe()
@@ -251,8 +249,8 @@ func (o *proxyChainResult) writeProxySections(w io.Writer) {
 		for _, line := range a.Request.attributeRows() {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
-		for j := range a.ResultsByPolicyAction {
-			writePolicyActionResult(w, j+1, &a.ResultsByPolicyAction[j])
+		for j := range a.Actions {
+			writePolicyActionResult(w, j+1, &a.Actions[j])
 		}
 	}
 }
@@ -263,7 +261,7 @@ func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
 	for _, n := range r.UnappliedPolicies {
-		if skipReasonMeansOtherTarget(n.Reason) {
+		if isOtherTarget(n.Reason) {
 			others++
 			continue
 		}
@@ -375,7 +373,7 @@ func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	}
 }
 
-func writeMatchReasons(w io.Writer, reasons []ruleConditionExplanation, matched bool, indent string) {
+func writeMatchReasons(w io.Writer, reasons []conditionResult, matched bool, indent string) {
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
@@ -389,7 +387,7 @@ func writeMatchReasons(w io.Writer, reasons []ruleConditionExplanation, matched 
 			continue
 		}
 		switch {
-		case r.Attribute == placeholderForPolicyWithoutRules:
+		case r.Attribute == noRulesPlaceholder:
 			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)

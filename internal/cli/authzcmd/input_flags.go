@@ -20,10 +20,10 @@ type inputFlags struct {
 	files           []string
 	namespace       string
 	excludePatterns []string
-	// excludePatternsThatMatched lists the patterns in excludePatterns that
-	// matched at least one file or directory.
-	excludePatternsThatMatched []string
-	verbose                    bool
+	// matchedExcludes lists the patterns in excludePatterns that matched at
+	// least one file or directory.
+	matchedExcludes []string
+	verbose         bool
 	// quiet suppresses the warnings about skipped files, for commands that
 	// report those files themselves.
 	quiet       bool
@@ -58,8 +58,8 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
 			"convert them with \"waypoint authz convert\"", subcommand)
 	}
-	if skipped := listSkippedManifestFiles(set); skipped.anyMayAffectResult() {
-		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.joinRelevantFileNames())
+	if skipped := listSkippedManifestFiles(set); skipped.anyRelevant() {
+		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.relevantNames())
 	}
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
@@ -69,7 +69,7 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 // returns an error if the files contain several kustomize overlays or
 // environments and --variant does not choose one.
 func (in *inputFlags) loadManifests(cmd *cobra.Command) (*manifest.Set, error) {
-	all, err := in.loadManifestsPerOverlay(cmd)
+	all, err := in.loadOverlays(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -107,17 +107,16 @@ func preferVariants(all []manifest.OverlayManifests, has func(*manifest.Set) boo
 	return some
 }
 
-// loadManifestsPerOverlay reads the manifest files and returns one set of
-// Kubernetes resources for each kustomize overlay or environment that they
-// contain.
-func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.OverlayManifests, error) {
+// loadOverlays reads the manifest files and returns one set of Kubernetes
+// resources for each kustomize overlay or environment that they contain.
+func (in *inputFlags) loadOverlays(cmd *cobra.Command) ([]manifest.OverlayManifests, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	builds := map[string]func() ([]byte, error){}
 	all, err := manifest.LoadPerOverlay(in.files, manifest.Options{
 		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
-		SkipUnreadableInput: true,
+		SkipUnreadable: true,
 		BuildKustomization: func(dir string) ([]byte, error) {
 			// Each variant reads the input again.
 			if builds[dir] == nil {
@@ -142,10 +141,10 @@ func (in *inputFlags) loadManifestsPerOverlay(cmd *cobra.Command) ([]manifest.Ov
 // parts of the input that were skipped, duplicated or read without their
 // kustomization. It also records the --exclude patterns that matched.
 func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set) {
-	in.excludePatternsThatMatched = append(in.excludePatternsThatMatched, set.ExcludePatternsThatMatchedFiles...)
-	if set.NonManifestInputCount > 0 && !in.verbose {
+	in.matchedExcludes = append(in.matchedExcludes, set.MatchedExcludes...)
+	if set.NonManifests > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
-			"valid Kubernetes resources: %d (use -v to list them)\n", set.NonManifestInputCount)
+			"valid Kubernetes resources: %d (use -v to list them)\n", set.NonManifests)
 	}
 	if !in.quiet {
 		in.warnSkippedFiles(cmd, set.SkippedInputs)
@@ -168,22 +167,22 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set) 
 	}
 }
 
-// loadManifestsAndCheckExcludes reads the manifests that the flags select, and
-// returns an error if an --exclude pattern matched no file. It is for commands
-// that read only one set of manifests.
-func (in *inputFlags) loadManifestsAndCheckExcludes(cmd *cobra.Command) (*manifest.Set, error) {
+// loadChecked reads the manifests that the flags select, and returns an error
+// if an --exclude pattern matched no file. It is for commands that read only
+// one set of manifests.
+func (in *inputFlags) loadChecked(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.loadManifests(cmd)
 	if err != nil {
 		return nil, err
 	}
-	return set, in.checkExcludesMatched()
+	return set, in.checkExcludes()
 }
 
-// checkExcludesMatched returns an error if an --exclude pattern matched no file
-// or directory, which usually indicates a typo.
-func (in *inputFlags) checkExcludesMatched() error {
+// checkExcludes returns an error if an --exclude pattern matched no file or
+// directory, which usually indicates a typo.
+func (in *inputFlags) checkExcludes() error {
 	for _, pattern := range in.excludePatterns {
-		if !slices.Contains(in.excludePatternsThatMatched, pattern) {
+		if !slices.Contains(in.matchedExcludes, pattern) {
 			return fmt.Errorf("--exclude %s matches no file or directory in the input", pattern)
 		}
 	}

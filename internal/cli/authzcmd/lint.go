@@ -34,7 +34,7 @@ The checks are more precise if the input also contains your Services,
 ServiceEntries, Gateways, Namespaces, Deployments, RequestAuthentications and
 MeshConfig. Use --rules to list the lint rules and --disable to turn some off.
 To turn rules off for a single policy, annotate it with
-` + lint.DisableLintRulesAnnotation + `: RULE,RULE.
+` + lint.DisableAnnotation + `: RULE,RULE.
 
 Exit codes: 0 if there are no warnings or errors, 1 if there are, 2 if the input
 is invalid or has policies that could not be read.`,
@@ -114,18 +114,18 @@ func (r *lintCmdState) run(cmd *cobra.Command) error {
 // collectFindings lints each kustomize overlay or environment in the manifests,
 // and returns the findings without duplicates.
 func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
-	all, err := r.loadManifestsPerOverlay(cmd)
+	all, err := r.loadOverlays(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkExcludesMatched(); err != nil {
+	if err := r.checkExcludes(); err != nil {
 		return nil, err
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
 	r.warnSkippedFiles(cmd,
-		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.SkippedManifest) bool {
-			return k.ImpactOnAuthorization != manifest.ImpactNone
+		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.Skipped) bool {
+			return k.Impact != manifest.ImpactNone
 		}))
 	var out []lint.Finding
 	known := map[string]bool{}

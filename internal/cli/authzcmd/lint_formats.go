@@ -137,7 +137,7 @@ func escapeSARIF(text string) string {
 // suggestedFixSentence returns the suggested fix for the lint finding f, with
 // its first letter capitalized.
 func suggestedFixSentence(f *lint.Finding) string {
-	text := f.FixOrHintText()
+	text := f.Advice()
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 

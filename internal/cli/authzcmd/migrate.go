@@ -100,12 +100,12 @@ func isUnderAnyRoot(path string, roots []string) bool {
 // returns an error if their results differ.
 func planVariants(
 	cmd *cobra.Command, in *inputFlags, waypoint string,
-) (plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, err error) {
-	all, err := in.loadManifestsPerOverlay(cmd)
-	if err = cmp.Or(err, in.checkExcludesMatched()); err != nil {
+) (plan *migrate.Plan, differences []migrate.DecisionDifference, err error) {
+	all, err := in.loadOverlays(cmd)
+	if err = cmp.Or(err, in.checkExcludes()); err != nil {
 		return nil, nil, err
 	}
-	all = preferVariants(all, func(s *manifest.Set) bool { return s.NamespaceHasObjectOfKind("Service", in.namespace) })
+	all = preferVariants(all, func(s *manifest.Set) bool { return s.HasKind("Service", in.namespace) })
 	for i, v := range all {
 		p, err := planMigration(v.Set, in, waypoint)
 		if err != nil {
@@ -124,11 +124,11 @@ func planVariants(
 	return plan, differences, nil
 }
 
-func planMigration(set *manifest.Set, in *inputFlags, waypoint string) (*migrate.SidecarToWaypointPlan, error) {
+func planMigration(set *manifest.Set, in *inputFlags, waypoint string) (*migrate.Plan, error) {
 	if err := checkNoRelevantFilesSkipped(set, in.namespace); err != nil {
 		return nil, err
 	}
-	if !set.NamespaceHasObjectOfKind("Service", in.namespace) {
+	if !set.HasKind("Service", in.namespace) {
 		return nil, fmt.Errorf(
 			"the input has no Service in namespace %s; add the Services, or choose a namespace with -n", in.namespace)
 	}
@@ -137,7 +137,7 @@ func planMigration(set *manifest.Set, in *inputFlags, waypoint string) (*migrate
 		invalid = append(invalid, set.Policies[i].Validate(0))
 	}
 	if err := errors.Join(invalid...); err != nil {
-		return nil, set.AddSourceLocationsToErrors(err)
+		return nil, set.LocateErrors(err)
 	}
 	return migrate.New(set, in.namespace, waypoint)
 }
@@ -148,12 +148,12 @@ func checkNoRelevantFilesSkipped(set *manifest.Set, namespaces ...string) error 
 	skipped := listUnevaluatedManifestFiles(set)
 	for i := range skipped {
 		skipped[i].MayAffectResult = slices.ContainsFunc(namespaces, func(namespace string) bool {
-			return set.SkippedManifestMayAffectNamespace(&skipped[i].SkippedManifest, namespace)
+			return set.MayAffectNamespace(&skipped[i].Skipped, namespace)
 		})
 	}
-	if skipped.anyMayAffectResult() {
+	if skipped.anyRelevant() {
 		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead, or leave "+
-			"the input out with --exclude", skipped.joinRelevantFileNames())
+			"the input out with --exclude", skipped.relevantNames())
 	}
 	for _, namespace := range namespaces {
 		if err := set.InvalidObjectIn(namespace); err != nil {
@@ -194,7 +194,7 @@ type migrationStep struct {
 }
 
 // migrationSteps returns the commands for the steps of plan.
-func migrationSteps(plan *migrate.SidecarToWaypointPlan, directory string) (steps []migrationStep) {
+func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep) {
 	namespace := plan.Namespace
 	add := func(description string, commands ...string) {
 		steps = append(steps, migrationStep{description, commands})
@@ -242,7 +242,7 @@ func kubectl(args ...string) string {
 	return "kubectl " + strings.Join(args, " ")
 }
 
-func applyStep(plan *migrate.SidecarToWaypointPlan, f migrate.StepManifestFile, directory string) migrationStep {
+func applyStep(plan *migrate.Plan, f migrate.StepManifestFile, directory string) migrationStep {
 	step := migrationStep{Commands: []string{kubectl("apply", "-f",
 		filepath.ToSlash(filepath.Join(directory, f.Name)))}}
 	switch {
@@ -278,7 +278,7 @@ func optOutCommand(o istio.Object) string {
 }
 
 func writeMigration(
-	w io.Writer, plan *migrate.SidecarToWaypointPlan, differences []migrate.DecisionDifference, steps []migrationStep,
+	w io.Writer, plan *migrate.Plan, differences []migrate.DecisionDifference, steps []migrationStep,
 ) {
 	switch {
 	case len(differences) > 0:

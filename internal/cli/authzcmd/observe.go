@@ -47,7 +47,7 @@ warns that its result may be incomplete.`,
 			if output == "text" {
 				err = writeCallTable(cmd.OutOrStdout(), calls)
 			} else {
-				err = traffic.WriteObservedCallsAsJSONLines(cmd.OutOrStdout(), history.ObservationWindow, calls)
+				err = traffic.WriteCalls(cmd.OutOrStdout(), history.ObservationWindow, calls)
 			}
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ warns that its result may be incomplete.`,
 	return c
 }
 
-func writeCallTable(out io.Writer, calls []traffic.ObservedTrafficSummary) error {
+func writeCallTable(out io.Writer, calls []traffic.Summary) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "CLIENT\tDESTINATION\tPROTOCOL\tREPORTER\tCOUNT\tDENIED")
 	for _, c := range calls {

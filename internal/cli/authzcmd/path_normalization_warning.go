@@ -17,7 +17,7 @@ import (
 //
 // It evaluates the path under each Istio normalization mode that is stricter
 // than the mesh's, and finally as a very tolerant backend would read it.
-func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
+func (q *checker) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.request.IsTCPConnection {
 		return
 	}
@@ -28,7 +28,7 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 			continue
 		}
 		if r, err := q.request.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
-			q.warnOfPathNormalizationBypass(out, r, "with pathNormalization "+mode+" it would be denied") {
+			q.warnNormalization(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
@@ -38,16 +38,16 @@ func (q *checkCmdState) addPathBypassWarning(out *checkResult) {
 	other := *q
 	other.request.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnOfPathNormalizationBypass(out, r,
+		q.warnNormalization(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
 
-// warnOfPathNormalizationBypass checks one alternative reading of an allowed
-// request's path. r is the request with that alternative path. If the policies
-// deny r, the function adds a path bypass warning to out and returns true. The
-// warning ends with advice.
-func (q *checkCmdState) warnOfPathNormalizationBypass(out *checkResult, r *authz.Request, advice string) bool {
+// warnNormalization checks one alternative reading of an allowed request's
+// path. r is the request with that alternative path. If the policies deny r,
+// the function adds a path bypass warning to out and returns true. The warning
+// ends with advice.
+func (q *checker) warnNormalization(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.authzContext.authzChain.Decide(r)
 	if d.Allowed {
 		return false

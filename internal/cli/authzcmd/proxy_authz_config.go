@@ -25,43 +25,42 @@ type proxyAuthzConfig struct {
 	isTCP      bool
 	// destinationPort is the destination port: the one that the user specified,
 	// or else the Service's only port, or else 0.
-	destinationPort          uint16
-	pathNormalizationOptions pathnorm.Options
-	pathNormalization        string                // the name of that mode
-	target                   *manifest.Target      // nil for a config_dump chain
-	compiledRules            *istio.Rules          // nil for a config_dump chain
-	configDumpFilterChain    *manifest.FilterChain // nil when evaluating policies
-	notes                    []string
-	// requestedServicePort is the Service port that the request is sent to,
-	// which is checked against the Service's ports. It is 0 if no check is
-	// needed.
-	requestedServicePort uint16
+	destinationPort   uint16
+	normalization     pathnorm.Options
+	pathNormalization string                // the name of that mode
+	target            *manifest.Target      // nil for a config_dump chain
+	compiledRules     *istio.Rules          // nil for a config_dump chain
+	dumpChain         *manifest.FilterChain // nil when evaluating policies
+	notes             []string
+	// servicePort is the Service port that the request is sent to, which is
+	// checked against the Service's ports. It is 0 if no check is needed.
+	servicePort uint16
 	// noProxyEvaluatesRequest is true if no proxy evaluates the request.
 	noProxyEvaluatesRequest bool
 }
 
-// flagsForSelectingProxy holds the flags that select the proxy configuration
-// against which a request is evaluated: the target, the filter chain, the path
-// normalization and the pods' data plane mode.
-type flagsForSelectingProxy struct {
+// proxyFlags holds the flags that select the proxy configuration against which
+// a request is evaluated: the target, the filter chain, the path normalization
+// and the pods' data plane mode.
+type proxyFlags struct {
 	targetFlags
-	filterChainName      string
-	pathNormalization    string
-	podDataplaneModeFlag string
-	hasHTTPOnlyFlag      bool
+	filterChainName   string
+	pathNormalization string
+	dataplane         string
+	hasHTTPOnlyFlag   bool
 }
 
-func (f *flagsForSelectingProxy) register(cmd *cobra.Command) {
+func (f *proxyFlags) register(cmd *cobra.Command) {
 	f.targetFlags.register(cmd)
 	cmd.Flags().StringVar(&f.filterChainName, "chain", "",
 		"filter chain to use from a config_dump, by full or partial name")
 	cmd.Flags().StringVar(&f.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	cmd.Flags().StringVar(&f.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+	cmd.Flags().StringVar(&f.dataplane, "pods", "", dataplaneHelp)
 }
 
 // podDataplaneMode returns the data plane mode that --pods selects.
-func (f *flagsForSelectingProxy) podDataplaneMode() (istio.Mode, error) {
-	switch f.podDataplaneModeFlag {
+func (f *proxyFlags) podDataplaneMode() (istio.Mode, error) {
+	switch f.dataplane {
 	case "":
 		return istio.ModeUnknown, nil
 	case "ambient":
@@ -69,18 +68,16 @@ func (f *flagsForSelectingProxy) podDataplaneMode() (istio.Mode, error) {
 	case "sidecar":
 		return istio.HasSidecar, nil
 	}
-	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.podDataplaneModeFlag)
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.dataplane)
 }
 
-// authzConfigsFromEnvoyConfigDump loads the authorization rules of the Envoy
-// config_dump filter chain that the user selected. port is the request's
-// destination port, or 0 for any port.
+// configsFromDump loads the authorization rules of the Envoy config_dump filter
+// chain that the user selected. port is the request's destination port, or 0
+// for any port.
 //
 // If several filter chains have the selected name, there is one result for
 // each. For example, a sidecar has one chain for TLS and one for plaintext.
-func (f *flagsForSelectingProxy) authzConfigsFromEnvoyConfigDump(
-	set *manifest.Set, port uint16,
-) ([]*proxyAuthzConfig, error) {
+func (f *proxyFlags) configsFromDump(set *manifest.Set, port uint16) ([]*proxyAuthzConfig, error) {
 	if len(set.FilterChains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
 			"listener -o json\" as input")
@@ -102,10 +99,10 @@ func (f *flagsForSelectingProxy) authzConfigsFromEnvoyConfigDump(
 
 // applyNormalizationFlag overrides the path normalization of s if
 // --path-normalization is set.
-func (f *flagsForSelectingProxy) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
+func (f *proxyFlags) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
 	if f.pathNormalization != "" {
 		s.pathNormalization = strings.ToUpper(f.pathNormalization)
-		if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+		if s.normalization, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 			return fmt.Errorf("--path-normalization: %w", err)
 		}
 	}
@@ -116,25 +113,25 @@ func (f *flagsForSelectingProxy) applyNormalizationFlag(s *proxyAuthzConfig) (er
 // the result in s, the evaluation context of that proxy. It also stores the
 // path normalization mode in s, and returns an error if a policy or a
 // RequestAuthentication is invalid.
-func (f *flagsForSelectingProxy) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
+func (f *proxyFlags) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
 	s.pathNormalization = s.manifests.PathNormalization()
 	var err error
-	if s.pathNormalizationOptions, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+	if s.normalization, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
 		return err
 	}
 	if err := f.applyNormalizationFlag(s); err != nil {
 		return err
 	}
 	if s.compiledRules, err = istio.Compile(policies, s.target.Target); err != nil {
-		return s.manifests.AddSourceLocationsToErrors(err)
+		return s.manifests.LocateErrors(err)
 	}
 	for _, n := range s.compiledRules.Notes {
 		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
 	}
 	tokens := s.target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
-	if _, err := istio.Authenticate(s.manifests.ToIstioRequestAuthentications(), tokens); err != nil {
-		return s.manifests.AddSourceLocationsToErrors(err)
+	if _, err := istio.Authenticate(s.manifests.IstioAuthentications(), tokens); err != nil {
+		return s.manifests.LocateErrors(err)
 	}
 	s.authzChain, err = s.compiledRules.Chain()
 	return err
@@ -158,8 +155,8 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 	return o, nil
 }
 
-func (f *flagsForSelectingProxy) loadConfigDumpChain(s *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
-	s.configDumpFilterChain, s.isTCP, s.pathNormalizationOptions, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
+func (f *proxyFlags) loadConfigDumpChain(s *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
+	s.dumpChain, s.isTCP, s.normalization, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
 		normalizationModeName(c.PathOptions)
 	if f.TCP && c.IsHTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
@@ -206,9 +203,7 @@ func chainNameWithLocation(c *manifest.FilterChain) string {
 // selectFilterChains returns the filter chain that the flags and port select,
 // or several chains if they share a name. It returns an error if no chain
 // matches or if the matching chains have different names.
-func (f *flagsForSelectingProxy) selectFilterChains(
-	set *manifest.Set, port uint16,
-) ([]*manifest.FilterChain, error) {
+func (f *proxyFlags) selectFilterChains(set *manifest.Set, port uint16) ([]*manifest.FilterChain, error) {
 	var exact, fit []*manifest.FilterChain
 	for i := range set.FilterChains {
 		c := &set.FilterChains[i]
@@ -254,7 +249,7 @@ func ambiguousChainError(names []string) error {
 // matchesFilterChain reports whether c can serve the request's protocol, port
 // and target. It relies on istiod's chain names, which have the form
 // inbound-vip|<port>|<http or tcp>|<host>.
-func (f *flagsForSelectingProxy) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
+func (f *proxyFlags) matchesFilterChain(c *manifest.FilterChain, port uint16) bool {
 	if f.TCP && c.IsHTTP || f.hasHTTPOnlyFlag && !c.IsHTTP {
 		return false
 	}

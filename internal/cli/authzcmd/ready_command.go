@@ -23,16 +23,16 @@ import (
 // ready".
 type enforcementReadinessFlags struct {
 	inputFlags
-	prometheus                           prometheusFlags
-	requiredStablePeriod, lookbackPeriod model.Duration
-	ignoreCronJobs                       []string
-	target, outputFormat                 string
-	allowWidening                        bool
+	prometheus                   prometheusFlags
+	stablePeriod, lookbackPeriod model.Duration
+	ignoreCronJobs               []string
+	target, outputFormat         string
+	allowWidening                bool
 }
 
 func newEnforcementReadinessCommand() *cobra.Command {
 	// A week is long enough for weekly jobs.
-	r := enforcementReadinessFlags{requiredStablePeriod: model.Duration(7 * 24 * time.Hour)}
+	r := enforcementReadinessFlags{stablePeriod: model.Duration(7 * 24 * time.Hour)}
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",
@@ -56,7 +56,7 @@ and otherwise 1.`,
 	r.inputFlags.register(c)
 	r.prometheus.register(c)
 	f := c.Flags()
-	f.Var(&r.requiredStablePeriod, "stable-for", "required period with no missing metrics and no new callers")
+	f.Var(&r.stablePeriod, "stable-for", "required period with no missing metrics and no new callers")
 	f.Var(&r.lookbackPeriod, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
 	f.Lookup("since").DefValue = "" // the help would print a second default
 	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
@@ -70,13 +70,13 @@ and otherwise 1.`,
 
 func (r *enforcementReadinessFlags) runReadyCommand(cmd *cobra.Command, args []string) error {
 	r.addFileArgs(args)
-	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.requiredStablePeriod)
+	r.lookbackPeriod = cmp.Or(r.lookbackPeriod, 2*r.stablePeriod)
 	switch {
 	case r.outputFormat != "text" && r.outputFormat != "json":
 		return fmt.Errorf("invalid --output %q: must be text or json", r.outputFormat)
-	case r.requiredStablePeriod < r.prometheus.queryStep:
+	case r.stablePeriod < r.prometheus.queryStep:
 		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.queryStep)
-	case r.lookbackPeriod < r.requiredStablePeriod+r.prometheus.queryStep:
+	case r.lookbackPeriod < r.stablePeriod+r.prometheus.queryStep:
 		return errors.New(
 			"--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
@@ -132,7 +132,7 @@ func (r *enforcementReadinessFlags) runReadyCommand(cmd *cobra.Command, args []s
 }
 
 func (r *enforcementReadinessFlags) checkOptions(cmd *cobra.Command) (*observe.Options, error) {
-	set, err := r.loadManifestsAndCheckExcludes(cmd)
+	set, err := r.loadChecked(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (r *enforcementReadinessFlags) checkOptions(cmd *cobra.Command) (*observe.O
 	}
 	o := &observe.Options{
 		Manifests:      set,
-		StableFor:      time.Duration(r.requiredStablePeriod),
+		StableFor:      time.Duration(r.stablePeriod),
 		IgnoreCronJobs: r.ignoreCronJobs,
 		AllowWidening:  r.allowWidening,
 		Target:         r.target,
@@ -161,7 +161,7 @@ func (r *enforcementReadinessFlags) checkOptions(cmd *cobra.Command) (*observe.O
 	if o.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err
 	}
-	enforced := cmp.Or(set.CopyWithDryRunPoliciesEnforced(), set)
+	enforced := cmp.Or(set.WithDryRunEnforced(), set)
 	if err := (&traffic.Replayer{Manifests: enforced}).Validate(); err != nil {
 		return nil, err
 	}

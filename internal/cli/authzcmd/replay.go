@@ -21,27 +21,27 @@ type replayCmdState struct {
 	inputFlags
 	targetFlags
 	accessLogFlags
-	baselinePolicyFiles  []string
-	pathNormalization    string
-	podDataplaneModeFlag string
-	outputFormat         string
+	baselinePolicyFiles []string
+	pathNormalization   string
+	dataplane           string
+	outputFormat        string
 }
 
 // A replayResult is the result of "waypoint authz replay" and defines its JSON
 // output.
 type replayResult struct {
 	*traffic.ReplayReport
-	// UndecidedCountByReason counts the requests that could not be evaluated,
-	// keyed by the reason.
-	UndecidedCountByReason map[string]int `json:"notDecided,omitempty"`
-	LogLineCount           int            `json:"lines"`
-	UnparsedLineCount      int            `json:"unread"`
-	Notes                  []string       `json:"notes,omitempty"`
+	// UndecidedReasons counts the requests that could not be evaluated, keyed
+	// by the reason.
+	UndecidedReasons  map[string]int `json:"notDecided,omitempty"`
+	LogLineCount      int            `json:"lines"`
+	UnparsedLineCount int            `json:"unread"`
+	Notes             []string       `json:"notes,omitempty"`
 	// DryRunReport is the report that would result if the dry-run policies were
 	// enforced. Its groups are the requests whose decision would change.
 	DryRunReport *traffic.ReplayReport `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
-	SkippedInput unevaluatedManifestFiles `json:"skippedInput,omitempty"`
+	SkippedInput skippedFiles `json:"skippedInput,omitempty"`
 }
 
 func replayCommand() *cobra.Command {
@@ -82,7 +82,7 @@ on an error.`,
 		"file or directory with the previous policies to compare "+
 			"against (repeatable)")
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+	c.Flags().StringVar(&r.dataplane, "pods", "", dataplaneHelp)
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
 	return c
@@ -107,17 +107,16 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 			return err
 		}
 	}
-	r.excludePatternsThatMatched = after.Manifests.ExcludePatternsThatMatchedFiles
+	r.matchedExcludes = after.Manifests.MatchedExcludes
 	if before != nil {
-		r.excludePatternsThatMatched = append(r.excludePatternsThatMatched,
-			before.Manifests.ExcludePatternsThatMatchedFiles...)
+		r.matchedExcludes = append(r.matchedExcludes, before.Manifests.MatchedExcludes...)
 	}
-	if err := r.checkExcludesMatched(); err != nil {
+	if err := r.checkExcludes(); err != nil {
 		return err
 	}
-	out := replayResult{ReplayReport: &traffic.ReplayReport{}, UndecidedCountByReason: map[string]int{}}
+	out := replayResult{ReplayReport: &traffic.ReplayReport{}, UndecidedReasons: map[string]int{}}
 	var enforced *traffic.Replayer
-	if set := after.Manifests.CopyWithDryRunPoliciesEnforced(); set != nil {
+	if set := after.Manifests.WithDryRunEnforced(); set != nil {
 		enforced = &traffic.Replayer{
 			Manifests: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
 			PathOptions: after.PathOptions,
@@ -152,12 +151,12 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 			return err // the policies are invalid
 		}
 		if err != nil {
-			if len(out.UndecidedCountByReason) < 100 {
-				out.UndecidedCountByReason[err.Error()]++
+			if len(out.UndecidedReasons) < 100 {
+				out.UndecidedReasons[err.Error()]++
 			} else {
-				out.UndecidedCountByReason["other reasons"]++
+				out.UndecidedReasons["other reasons"]++
 			}
-			return nil //nolint:nilerr // counted in UndecidedCountByReason
+			return nil //nolint:nilerr // counted in UndecidedReasons
 		}
 		out.Add(e, previous, a)
 		return nil
@@ -196,16 +195,16 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 		}
 	} else {
 		out.writeText(cmd.OutOrStdout(), before != nil)
-		out.SkippedInput.writeIncompleteNotice(cmd.OutOrStdout(), "")
+		out.SkippedInput.writeNotice(cmd.OutOrStdout(), "")
 		for _, note := range out.Notes {
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 		}
 	}
 	writeLogWarnings(cmd.ErrOrStderr(), stats)
-	if incomplete != nil || out.SkippedInput.anyMayAffectResult() {
+	if incomplete != nil || out.SkippedInput.anyRelevant() {
 		return exitStatus(exitError)
 	}
-	if len(out.Groups)+len(out.UndecidedCountByReason)+out.UnparsedLineCount > 0 {
+	if len(out.Groups)+len(out.UndecidedReasons)+out.UnparsedLineCount > 0 {
 		return exitStatus(exitDenied)
 	}
 	return nil
@@ -221,7 +220,7 @@ func (r *replayCmdState) loadPolicies(cmd *cobra.Command, in inputFlags) (*traff
 	if len(set.Policies) == 0 {
 		return nil, noPoliciesError(set, "replay")
 	}
-	flags := flagsForSelectingProxy{podDataplaneModeFlag: r.podDataplaneModeFlag}
+	flags := proxyFlags{dataplane: r.dataplane}
 	p := &traffic.Replayer{Manifests: set, TargetOptions: r.TargetOptions}
 	p.TargetOptions.Namespace = in.namespace
 	if p.DefaultPodMode, err = flags.podDataplaneMode(); err != nil {
@@ -274,18 +273,18 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 					"is no ALLOW policy"))
 		}
 	}
-	r.printEffectOfDryRunPolicies(w)
-	if len(r.UndecidedCountByReason) > 0 {
+	r.printDryRun(w)
+	if len(r.UndecidedReasons) > 0 {
 		fmt.Fprintln(w, "\nNot evaluated")
-		for _, cause := range slices.Sorted(maps.Keys(r.UndecidedCountByReason)) {
-			fmt.Fprintf(w, "%6d  %s\n", r.UndecidedCountByReason[cause], cause)
+		for _, cause := range slices.Sorted(maps.Keys(r.UndecidedReasons)) {
+			fmt.Fprintf(w, "%6d  %s\n", r.UndecidedReasons[cause], cause)
 		}
 	}
 }
 
-// printEffectOfDryRunPolicies lists the decisions that enforcing the dry-run
-// policies would change.
-func (r *replayResult) printEffectOfDryRunPolicies(w io.Writer) {
+// printDryRun lists the decisions that enforcing the dry-run policies would
+// change.
+func (r *replayResult) printDryRun(w io.Writer) {
 	d := r.DryRunReport
 	if d == nil {
 		return

@@ -13,32 +13,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A unevaluatedManifestFile is an input file that could not be evaluated. It is
-// an entry of "unevaluatedManifestFiles" in the JSON output.
-type unevaluatedManifestFile struct {
-	manifest.SkippedManifest
+// A skippedFile is an input file that could not be evaluated. It is an entry of
+// "skippedFiles" in the JSON output.
+type skippedFile struct {
+	manifest.Skipped
 	// MayAffectResult is true if evaluating this file could change the result.
 	MayAffectResult bool `json:"affectsResult"`
-	// DiffersBetweenOldAndNew is set by "waypoint authz diff" if the file
-	// differs between the old and the new input.
-	DiffersBetweenOldAndNew bool `json:"changed,omitempty"`
+	// Changed is set by "waypoint authz diff" if the file differs between the
+	// old and the new input.
+	Changed bool `json:"changed,omitempty"`
 }
 
-// unevaluatedManifestFiles lists the relevant input files that a subcommand
-// could not evaluate. Every subcommand includes the list in its output, and
-// exits with code 2 if one of the files could affect the result.
-type unevaluatedManifestFiles []unevaluatedManifestFile
+// skippedFiles lists the relevant input files that a subcommand could not
+// evaluate. Every subcommand includes the list in its output, and exits with
+// code 2 if one of the files could affect the result.
+type skippedFiles []skippedFile
 
 // listSkippedManifestFiles returns the manifest files in set that could not be
 // evaluated. It marks the files that could affect decisions for the given
 // targets, or for any policy if no target is given.
-func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) unevaluatedManifestFiles {
-	var out unevaluatedManifestFiles
+func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) skippedFiles {
+	var out skippedFiles
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		affects := len(targets) == 0 && k.ImpactOnAuthorization >= manifest.ImpactUnknown ||
-			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.SkippedManifestMayAffectTarget(k, o) })
-		out = append(out, unevaluatedManifestFile{SkippedManifest: *k, MayAffectResult: affects})
+		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
+			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.MayAffectTarget(k, o) })
+		out = append(out, skippedFile{Skipped: *k, MayAffectResult: affects})
 	}
 	return out
 }
@@ -46,13 +46,13 @@ func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) uneval
 // listUnevaluatedManifestFiles returns the manifest files in set that could not
 // be evaluated. It marks the files that could affect any policy, or that could
 // change which proxies serve a Service. The set may be nil.
-func listUnevaluatedManifestFiles(set *manifest.Set) unevaluatedManifestFiles {
+func listUnevaluatedManifestFiles(set *manifest.Set) skippedFiles {
 	if set == nil {
-		return unevaluatedManifestFiles{}
+		return skippedFiles{}
 	}
-	out := append(unevaluatedManifestFiles{}, listSkippedManifestFiles(set)...)
+	out := append(skippedFiles{}, listSkippedManifestFiles(set)...)
 	for i := range out {
-		out[i].MayAffectResult = out[i].ImpactOnAuthorization >= manifest.ImpactEnforcingProxies
+		out[i].MayAffectResult = out[i].Impact >= manifest.ImpactEnforcingProxies
 	}
 	return out
 }
@@ -67,52 +67,52 @@ func parseTargetFlag(name, namespace string) []istio.Object {
 	return []istio.Object{o}
 }
 
-// filesAffectingResult returns the skipped files that could affect the result.
-func (s unevaluatedManifestFiles) filesAffectingResult() []manifest.SkippedManifest {
-	var out []manifest.SkippedManifest
+// relevant returns the skipped files that could affect the result.
+func (s skippedFiles) relevant() []manifest.Skipped {
+	var out []manifest.Skipped
 	for i := range s {
 		if s[i].MayAffectResult {
-			out = append(out, s[i].SkippedManifest)
+			out = append(out, s[i].Skipped)
 		}
 	}
 	return out
 }
 
-func (s unevaluatedManifestFiles) anyMayAffectResult() bool {
-	return len(s.filesAffectingResult()) > 0
+func (s skippedFiles) anyRelevant() bool {
+	return len(s.relevant()) > 0
 }
 
-// joinRelevantFileNames returns the comma-separated names of the skipped files
-// that could affect the result.
-func (s unevaluatedManifestFiles) joinRelevantFileNames() string {
+// relevantNames returns the comma-separated names of the skipped files that
+// could affect the result.
+func (s skippedFiles) relevantNames() string {
 	var names []string
-	for _, k := range s.filesAffectingResult() {
+	for _, k := range s.relevant() {
 		names = append(names, lint.EscapeControlChars(k.File))
 	}
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-// writeIncompleteNotice writes a line that names the skipped files that could
-// affect the result, if there are any. The line starts with prefix, which can
-// make it a comment in YAML output.
-func (s unevaluatedManifestFiles) writeIncompleteNotice(w io.Writer, prefix string) {
-	if s.anyMayAffectResult() {
-		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.joinRelevantFileNames())
+// writeNotice writes a line that names the skipped files that could affect the
+// result, if there are any. The line starts with prefix, which can make it a
+// comment in YAML output.
+func (s skippedFiles) writeNotice(w io.Writer, prefix string) {
+	if s.anyRelevant() {
+		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.relevantNames())
 	}
 }
 
-// errorIfAnyMayAffectResult returns an error if any of the manifest files that
-// could not be loaded might change the command's result. The error makes the
-// command exit with status 2.
-func (s unevaluatedManifestFiles) errorIfAnyMayAffectResult() error {
-	if s.anyMayAffectResult() {
+// err returns an error if any of the manifest files that could not be loaded
+// might change the command's result. The error makes the command exit with
+// status 2.
+func (s skippedFiles) err() error {
+	if s.anyRelevant() {
 		return exitStatus(exitError)
 	}
 	return nil
 }
 
 // warnSkippedFiles explains on standard error why each file was skipped.
-func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.SkippedManifest) {
+func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Skipped) {
 	for i := range skipped {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
@@ -124,24 +124,24 @@ func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Sk
 	}
 }
 
-// markUncertainIfFilesWereSkipped changes the decision in r to DEPENDS if a
-// manifest file that could not be loaded might reverse it.
+// applySkipped changes the decision in r to DEPENDS if a manifest file that
+// could not be loaded might reverse it.
 //
 // A DENY decision is kept in two cases, because the file cannot reverse it:
 //   - The file can only deny more requests.
 //   - A DENY policy matched the request, and the file can only add policies.
-func (r *checkResult) markUncertainIfFilesWereSkipped(set *manifest.Set, target *manifest.Target) {
+func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
 		k := &set.SkippedInputs[i]
-		isFinal := denied && k.HasOnlyDenyOrCustomPolicies() || explicit && k.CannotPatchLoadedPolicies()
-		r.SkippedManifestFiles = append(r.SkippedManifestFiles, unevaluatedManifestFile{
-			SkippedManifest: *k, MayAffectResult: !isFinal &&
-				set.SkippedManifestMayAffectTarget(k, target.Object, target.Gateway),
+		isFinal := denied && k.OnlyRestricts() || explicit && k.CannotPatchLoadedPolicies()
+		r.SkippedFiles = append(r.SkippedFiles, skippedFile{
+			Skipped: *k, MayAffectResult: !isFinal &&
+				set.MayAffectTarget(k, target.Object, target.Gateway),
 		})
 	}
-	if r.SkippedManifestFiles.anyMayAffectResult() {
+	if r.SkippedFiles.anyRelevant() {
 		r.markUncertain("the skipped input changes nothing", "the decision depends on input that could not be read")
 	}
 }
@@ -166,7 +166,7 @@ func (r *checkResult) markUncertain(condition, reason string) {
 	}
 	r.PossibleDecisions = []conditionalDecision{{
 		AppliesWhen: condition, Decision: r.Decision, Reason: r.Reason,
-		DecidingPolicy: r.DecidingPolicy, AllowRuleClosestToMatching: r.ClosestAllowRule,
+		DecidingPolicy: r.DecidingPolicy, NearestAllow: r.ClosestAllowRule,
 		ProxyThatDecided: r.DecidingProxy,
 	}}
 	r.Decision, r.Reason = undeterminedDecisionLabel, reason

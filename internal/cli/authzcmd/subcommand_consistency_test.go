@@ -99,8 +99,8 @@ func (m *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 		m.portIsKnown = m.generatedRequest.Port == 0 && len(s.Ports) == 1 ||
 			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.generatedRequest.Port })
 	}
-	judge := proxypath.Evaluator{Manifests: set, URLPathNormalization: pathnorm.Base}
-	answer, err := judge.Evaluate(proxypath.ClientAndDestinationOptions{
+	judge := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}
+	answer, err := judge.Evaluate(proxypath.Options{
 		TargetOptions: manifest.TargetOptions{TargetName: m.generatedRequest.TargetResource},
 	},
 		&m.generatedRequest.Query)

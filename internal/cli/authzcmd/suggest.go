@@ -63,7 +63,7 @@ damaged or partial, or on an error.`,
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadManifestsAndCheckExcludes(cmd); err != nil {
+				if s.Mesh, err = in.loadChecked(cmd); err != nil {
 					return err
 				}
 			}
@@ -104,11 +104,10 @@ damaged or partial, or on an error.`,
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
-				return cmp.Or(writeJSON(cmd, out), skipped.errorIfAnyMayAffectResult())
+				return cmp.Or(writeJSON(cmd, out), skipped.err())
 			}
-			skipped.writeIncompleteNotice(cmd.OutOrStdout(), "# ")
-			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason),
-				skipped.errorIfAnyMayAffectResult())
+			skipped.writeNotice(cmd.OutOrStdout(), "# ")
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason), skipped.err())
 		},
 	}
 	l.register(c)

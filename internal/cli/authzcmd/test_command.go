@@ -23,10 +23,10 @@ import (
 type policyTestCommandRunner struct {
 	inputFlags
 	targetFlags
-	pathNormalization, podDataplaneModeFlag string
-	junitFile, outputFormat                 string
-	minCoverage                             float64
-	manifests                               *manifest.Set
+	pathNormalization, dataplane string
+	junitFile, outputFormat      string
+	minCoverage                  float64
+	manifests                    *manifest.Set
 }
 
 func testCommand() *cobra.Command {
@@ -72,7 +72,7 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	r.inputFlags.register(c)
 	r.targetFlags.register(c)
 	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.podDataplaneModeFlag, "pods", "", podDataplaneModeFlagHelp)
+	c.Flags().StringVar(&r.dataplane, "pods", "", dataplaneHelp)
 	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or junit")
 	complete.FlagValues(c, "output", "text", "json", "junit")
 	c.Flags().StringVar(&r.junitFile, "junit", "", "write the results to this file as JUnit XML")
@@ -81,7 +81,7 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	return c
 }
 
-const podDataplaneModeFlagHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
+const dataplaneHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
 
 const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES " +
 	"(default: from " +
@@ -95,7 +95,7 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 	if err != nil {
 		return err
 	}
-	if r.manifests, err = r.loadManifestsAndCheckExcludes(cmd); err != nil {
+	if r.manifests, err = r.loadChecked(cmd); err != nil {
 		return err
 	}
 	if len(r.manifests.Policies) == 0 {
@@ -106,7 +106,7 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 		return err
 	}
 	r.Namespace = r.namespace
-	pods, err := (&flagsForSelectingProxy{podDataplaneModeFlag: r.podDataplaneModeFlag}).podDataplaneMode()
+	pods, err := (&proxyFlags{dataplane: r.dataplane}).podDataplaneMode()
 	if err != nil {
 		return err
 	}
@@ -118,14 +118,14 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 		return err
 	}
 	skipped := listSkippedManifestFiles(r.manifests, r.findDestinationsOfTestCases(cases)...)
-	result.SkippedInput = skipped.filesAffectingResult()
+	result.SkippedInput = skipped.relevant()
 	switch out := cmd.OutOrStdout(); r.outputFormat {
 	case "json":
 		err = result.WriteJSON(out)
 	case "junit":
 		err = result.WriteJUnit(out)
 	default:
-		skipped.writeIncompleteNotice(out, "")
+		skipped.writeNotice(out, "")
 		err = result.WriteText(out, func(policy int, field string) string {
 			return r.manifests.Policies[policy].FieldLocation(field).String()
 		})
@@ -139,7 +139,7 @@ func (r *policyTestCommandRunner) run(cmd *cobra.Command, files []string) error 
 		}
 	}
 	switch covered := result.Coverage.Percent(); {
-	case skipped.anyMayAffectResult():
+	case skipped.anyRelevant():
 		return exitStatus(exitError)
 	case covered < r.minCoverage:
 		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
@@ -162,8 +162,7 @@ func (r *policyTestCommandRunner) findDestinationsOfTestCases(cases []policytest
 			continue
 		}
 		seen[choice.TargetName] = true
-		plan, err := proxypath.FindPossiblePaths(r.manifests,
-			proxypath.ClientAndDestinationOptions{TargetOptions: choice})
+		plan, err := proxypath.FindPossiblePaths(r.manifests, proxypath.Options{TargetOptions: choice})
 		if err != nil {
 			return nil
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// skipReasonMeansOtherTarget reports whether a policy was skipped only because
-// it targets a different resource. cause is the explanation from
-// [istio.Skipped]. The output has no note for such a policy.
-func skipReasonMeansOtherTarget(cause string) bool {
+// isOtherTarget reports whether a policy was skipped only because it targets a
+// different resource. cause is the explanation from [istio.Skipped]. The output
+// has no note for such a policy.
+func isOtherTarget(cause string) bool {
 	return slices.Contains([]string{policyTargetsOthersMessage, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
 			"waypoints and gateways enforce it"}, cause)
@@ -33,15 +33,15 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 	seen := map[istio.Skipped]bool{}
 	for i := range all {
 		for j, a := range all[i].proxyDecisions {
-			if a.requestAsSeenByProxy.authzContext.compiledRules == nil {
+			if a.request.authzContext.compiledRules == nil {
 				continue
 			}
-			for _, k := range a.requestAsSeenByProxy.authzContext.compiledRules.Skipped {
-				if (i > 0 || j > 0) && skipReasonMeansOtherTarget(k.Why) ||
-					isPolicyEnforcedByAnotherProxy(all, a.requestAsSeenByProxy.authzContext, &k) {
+			for _, k := range a.request.authzContext.compiledRules.Skipped {
+				if (i > 0 || j > 0) && isOtherTarget(k.Why) ||
+					enforcedElsewhere(all, a.request.authzContext, &k) {
 					continue
 				}
-				if a.requestAsSeenByProxy.authzContext.target.Object.Kind != "Gateway" &&
+				if a.request.authzContext.target.Object.Kind != "Gateway" &&
 					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
 					k.Why = policyTargetsOthersMessage
 				}
@@ -55,20 +55,20 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 	return out
 }
 
-// isPolicyEnforcedByAnotherProxy reports whether a policy that one proxy
-// ignores applies at another proxy on the request's possible routes. For
-// example, a waypoint ignores a selector-based policy that the destination's
-// ztunnel enforces. k identifies the policy, s is the proxy that ignores it,
-// and all lists the routes.
-func isPolicyEnforcedByAnotherProxy(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Skipped) bool {
+// enforcedElsewhere reports whether a policy that one proxy ignores applies at
+// another proxy on the request's possible routes. For example, a waypoint
+// ignores a selector-based policy that the destination's ztunnel enforces. k
+// identifies the policy, s is the proxy that ignores it, and all lists the
+// routes.
+func enforcedElsewhere(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Skipped) bool {
 	p := s.manifests.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
 		return false
 	}
 	return slices.ContainsFunc(all, func(o proxyChainResult) bool {
 		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return a.requestAsSeenByProxy.authzContext != s && a.requestAsSeenByProxy.authzContext.target != nil &&
-				a.requestAsSeenByProxy.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
+			return a.request.authzContext != s && a.request.authzContext.target != nil &&
+				a.request.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
 		})
 	})
 }
@@ -79,9 +79,9 @@ func isPolicyEnforcedByAnotherProxy(all []proxyChainResult, s *proxyAuthzConfig,
 func unappliedPolicyNotes(all []proxyChainResult) []string {
 	var out []string
 	others, count := 0, map[string]int{}
-	s := all[0].proxyDecisions[0].requestAsSeenByProxy.authzContext
+	s := all[0].proxyDecisions[0].request.authzContext
 	for _, k := range unappliedPolicies(all) {
-		if skipReasonMeansOtherTarget(k.Why) {
+		if isOtherTarget(k.Why) {
 			others++
 			continue
 		}
@@ -98,7 +98,7 @@ func unappliedPolicyNotes(all []proxyChainResult) []string {
 	}
 	noneApplies := !slices.ContainsFunc(all, func(o proxyChainResult) bool {
 		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return len(a.requestAsSeenByProxy.authzContext.authzChain) > 0
+			return len(a.request.authzContext.authzChain) > 0
 		})
 	})
 	if others > 0 && noneApplies {

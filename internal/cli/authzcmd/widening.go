@@ -36,23 +36,23 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	}) {
 		return nil, nil
 	}
-	r := diffCommandRunner{
-		oldAndNewManifests:   [2]*manifest.Set{before, after},
-		maxRequestsPerTarget: witness.DefaultMaxRequests,
-		listRepeats:          true,
+	r := differ{
+		sets:        [2]*manifest.Set{before, after},
+		maxRequests: witness.DefaultMaxRequests,
+		listRepeats: true,
 	}
 	path, err := normalizationOptions(before, "")
 	if err != nil {
 		return nil, err
 	}
-	r.oldAndNewPathNormalization[0] = path
-	r.oldAndNewPathNormalization[1] = path
+	r.normalization[0] = path
+	r.normalization[1] = path
 	found, err := r.compareTargets()
 	if err != nil {
 		return nil, err
 	}
-	if len(r.uncomparedTargetMessages) > 0 {
-		return nil, errors.New("cannot check whether access would widen: " + r.uncomparedTargetMessages[0])
+	if len(r.uncompared) > 0 {
+		return nil, errors.New("cannot check whether access would widen: " + r.uncompared[0])
 	}
 	var all []widening
 	for _, d := range found {

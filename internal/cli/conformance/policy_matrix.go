@@ -7,7 +7,7 @@ import (
 )
 
 // GeneratedResourceNamePrefix is the name prefix of the Services and policies
-// that [GenerateTestPoliciesAndServices] generates.
+// that [GenerateManifests] generates.
 const GeneratedResourceNamePrefix = "conformance-"
 
 // A singleFieldTestRule is a named AuthorizationPolicy rule that exercises one
@@ -29,10 +29,9 @@ func buildConditionRuleYAML(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
-// rulesForEveryFieldAndMatchType returns a rule for each AuthorizationPolicy
-// field that can be tested with an HTTP request, and for each match type that
-// the field supports.
-func rulesForEveryFieldAndMatchType() []singleFieldTestRule {
+// matrixRules returns a rule for each AuthorizationPolicy field that can be
+// tested with an HTTP request, and for each match type that the field supports.
+func matrixRules() []singleFieldTestRule {
 	var all []singleFieldTestRule
 	add := func(name, rule string) { all = append(all, singleFieldTestRule{name, rule}) }
 	each := func(name string, values map[string]string, write func(value string) string) {
@@ -90,16 +89,16 @@ func negatedPolicyFieldName(field string) string {
 	return "not" + strings.ToUpper(field[:1]) + field[1:]
 }
 
-// GenerateTestPoliciesAndServices returns manifests with Services and policies
-// that exercise every AuthorizationPolicy field and match type, for both ALLOW
-// and DENY, plus one policy that targets the Gateway.
+// GenerateManifests returns manifests with Services and policies that exercise
+// every AuthorizationPolicy field and match type, for both ALLOW and DENY, plus
+// one policy that targets the Gateway.
 //
 // The Services have no pods, so an allowed request gets a 503 and reaches no
 // application. They have only HTTP ports, because on a TCP port a missing
 // endpoint would look the same as a denial.
-func GenerateTestPoliciesAndServices(namespace, gateway string) string {
+func GenerateManifests(namespace, gateway string) string {
 	var out strings.Builder
-	for _, c := range rulesForEveryFieldAndMatchType() {
+	for _, c := range matrixRules() {
 		for _, action := range []string{"ALLOW", "DENY"} {
 			name := GeneratedResourceNamePrefix + strings.ToLower(action) + "-" + c.name
 			fmt.Fprintf(&out, `apiVersion: v1

@@ -46,8 +46,8 @@ func summarizeByPolicyRule(results []Result) []*summaryRow {
 	return all
 }
 
-// CountResultsWithOutcome returns the number of results whose outcome is o.
-func CountResultsWithOutcome(results []Result, o Outcome) (n int) {
+// Count returns the number of results whose outcome is o.
+func Count(results []Result, o Outcome) (n int) {
 	for i := range results {
 		if results[i].Outcome == o {
 			n++
@@ -77,9 +77,9 @@ func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 	}
 	writeOmittedRequests(w, collectUntestedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
-		len(results), CountResultsWithOutcome(results, OutcomeAsExpected),
-		CountResultsWithOutcome(results, OutcomeMismatch),
-		CountResultsWithOutcome(results, OutcomeFailed))
+		len(results), Count(results, OutcomeAsExpected),
+		Count(results, OutcomeMismatch),
+		Count(results, OutcomeFailed))
 	return err
 }
 
@@ -162,9 +162,9 @@ type (
 func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.WaypointGatewayName, Tests: len(results),
-		Failures: CountResultsWithOutcome(results, OutcomeMismatch),
-		Errors:   CountResultsWithOutcome(results, OutcomeFailed),
-		Skipped:  CountResultsWithOutcome(results, OutcomeNotTried),
+		Failures: Count(results, OutcomeMismatch),
+		Errors:   Count(results, OutcomeFailed),
+		Skipped:  Count(results, OutcomeNotTried),
 	}
 	for i := range results {
 		r := &results[i]

@@ -48,9 +48,9 @@ type Options struct {
 	// available.
 	ServiceAccounts []string
 
-	// MaxRequestsPerService is the maximum number of requests per Service. Zero
-	// means [DefaultRequestsPerService].
-	MaxRequestsPerService int
+	// MaxRequests is the maximum number of requests per Service. Zero means
+	// [DefaultRequestsPerService].
+	MaxRequests int
 	// OnlyRequestID, if not empty, restricts the plan to the request with this
 	// ID.
 	OnlyRequestID string
@@ -107,7 +107,7 @@ type TestRequestPlan struct {
 // NewPlan generates the test requests for the policies in set. The same input
 // always yields the same plan.
 func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
-	o.MaxRequestsPerService = cmp.Or(o.MaxRequestsPerService, DefaultRequestsPerService)
+	o.MaxRequests = cmp.Or(o.MaxRequests, DefaultRequestsPerService)
 	p := &TestRequestPlan{WaypointGatewayName: o.Gateway}
 	found := false
 	for _, service := range set.CandidateTargets() {
@@ -152,8 +152,8 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 // If the manifests do not show which waypoint the Service uses, gateway is
 // assumed.
 func waypointTarget(set *manifest.Set, name, gateway string, version istio.Version) (*manifest.Target, error) {
-	o := proxypath.ClientAndDestinationOptions{
-		TargetOptions: manifest.TargetOptions{TargetName: name, Version: version}, SkipTargetNameCheck: true,
+	o := proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: name, Version: version}, SkipNameCheck: true,
 	}
 	plan, err := proxypath.FindPossiblePaths(set, o)
 	if err != nil {
@@ -192,15 +192,15 @@ func (p *TestRequestPlan) addOmittedRequests(service, reason string, requests in
 // A serviceRequestPlanner generates the requests for one Service and computes
 // the decisions that the waypoint should make.
 type serviceRequestPlanner struct {
-	manifests                *manifest.Set
-	opts                     *Options
-	service                  istio.Object
-	serviceName              string // the Service, as Service/<namespace>/<name>
-	vip                      netip.Addr
-	pathNormalizationOptions pathnorm.Options
-	policies                 []istio.Policy
-	trustDomains             []string
-	authzChain               authz.Chain // compiled for the current protocol
+	manifests     *manifest.Set
+	opts          *Options
+	service       istio.Object
+	serviceName   string // the Service, as Service/<namespace>/<name>
+	vip           netip.Addr
+	normalization pathnorm.Options
+	policies      []istio.Policy
+	trustDomains  []string
+	authzChain    authz.Chain // compiled for the current protocol
 }
 
 func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
@@ -217,7 +217,7 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 		return nil
 	}
 	var err error
-	if j.pathNormalizationOptions, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
+	if j.normalization, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
 		return err
 	}
 	if len(j.policies) == 0 {
@@ -244,7 +244,7 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 		return err
 	}
 	candidates = append(candidates, connections...)
-	chosen := selectRequests(candidates, o.MaxRequestsPerService)
+	chosen := selectRequests(candidates, o.MaxRequests)
 	if more := len(candidates) - len(chosen); more > 0 && o.OnlyRequestID == "" {
 		p.addOmittedRequests(name, "they exceed --limit and repeat rules that other requests test", more)
 	}
@@ -266,13 +266,13 @@ func (p *TestRequestPlan) generateRequests(
 	}
 	rules, err := istio.Compile(j.policies, policyTarget)
 	if err != nil {
-		return nil, j.manifests.AddSourceLocationsToErrors(err)
+		return nil, j.manifests.LocateErrors(err)
 	}
 	if j.authzChain, err = rules.Chain(); err != nil {
 		return nil, err
 	}
 	found, err := witness.Generate(j.policies, witness.Options{
-		MeshAndProtocolSettings: policyTarget, PathOptions: j.pathNormalizationOptions, Ports: ports,
+		Settings: policyTarget, PathOptions: j.normalization, Ports: ports,
 		MaxRequests: maxGeneratedRequests,
 		RequestTemplate: query.Query{
 			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
@@ -293,7 +293,7 @@ func (p *TestRequestPlan) generateRequests(
 			d, reason = j.computeExpectedDecision(q)
 		}
 		if reason == "" {
-			d, reason = j.useRealServiceAccountAsClient(d)
+			d, reason = j.useRealAccount(d)
 		}
 		switch {
 		case reason != "":
@@ -364,15 +364,15 @@ func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
 }
 
 // A candidateRequest is a generated test request that may be selected for
-// sending. Its keyForGroupingByReason is the same for all requests that are
-// allowed or denied for the same reason.
+// sending. Its reasonKey is the same for all requests that are allowed or
+// denied for the same reason.
 type candidateRequest struct {
 	Request
-	keyForGroupingByReason string
+	reasonKey string
 }
 
 func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
-	r, err := q.ToAuthzRequest(j.pathNormalizationOptions)
+	r, err := q.ToAuthzRequest(j.normalization)
 	if err != nil {
 		return d, "the path is rejected before policies are evaluated"
 	}
@@ -386,9 +386,9 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.ExpectedDecisionReason, d.Policy, d.keyForGroupingByReason = describeDecision(&x)
+	d.ExpectedDecisionReason, d.Policy, d.reasonKey = describeDecision(&x)
 	if q.IsTCPConnection {
-		d.keyForGroupingByReason = "TCP " + d.keyForGroupingByReason
+		d.reasonKey = "TCP " + d.reasonKey
 	}
 	if s := x.Verdict.Source; s.Name != "" {
 		d.MatchingAuthzPolicyName = s.Namespace + "/" + s.Name
@@ -396,11 +396,11 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 	return d, ""
 }
 
-// useRealServiceAccountAsClient changes the client identity of the test request
-// d from a made-up service account to one that exists in the cluster. The new
-// account must be allowed or denied for the same reason as the old one. If
-// there is no such account, it returns a reason to omit the request.
-func (j *serviceRequestPlanner) useRealServiceAccountAsClient(
+// useRealAccount changes the client identity of the test request d from a
+// made-up service account to one that exists in the cluster. The new account
+// must be allowed or denied for the same reason as the old one. If there is no
+// such account, it returns a reason to omit the request.
+func (j *serviceRequestPlanner) useRealAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
@@ -422,7 +422,7 @@ func (j *serviceRequestPlanner) useRealServiceAccountAsClient(
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
 		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
-			policyTarget.keyForGroupingByReason == d.keyForGroupingByReason &&
+			policyTarget.reasonKey == d.reasonKey &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""
 		}
@@ -443,7 +443,7 @@ func describeQuery(q query.Query) string {
 func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	v := &x.Verdict
 	if v.Policy != "" {
-		name := reasontext.PolicyRuleDisplayName(v.Policy, v.Source)
+		name := reasontext.RuleName(v.Policy, v.Source)
 		return name + " matches", name, v.Policy
 	}
 	if v.Allowed {
@@ -455,7 +455,7 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 		return "no ALLOW policy matches", "", ""
 	}
 	n := &set.Policies[set.Nearest]
-	name := reasontext.PolicyRuleDisplayName(n.Policy, n.Source)
+	name := reasontext.RuleName(n.Policy, n.Source)
 	var asked []string
 	key = "not " + n.Policy
 	for _, r := range n.Reasons {
@@ -477,8 +477,8 @@ func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	seen := map[string]int{}
 	order := make([]int, len(all))
 	for i, d := range all {
-		round[i], order[i] = seen[d.keyForGroupingByReason], i
-		seen[d.keyForGroupingByReason]++
+		round[i], order[i] = seen[d.reasonKey], i
+		seen[d.reasonKey]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(round[a], round[b]) })
 	order = order[:min(limit, len(order))]

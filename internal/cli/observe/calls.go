@@ -173,8 +173,8 @@ func (h *CallHistory) firstSeen(s stepSet) time.Time {
 	return h.End
 }
 
-func (h *CallHistory) summarize(e traffic.ClientDestinationPair, n float64, s stepSet) traffic.ObservedTrafficSummary {
-	return traffic.ObservedTrafficSummary{
+func (h *CallHistory) summarize(e traffic.ClientDestinationPair, n float64, s stepSet) traffic.Summary {
+	return traffic.Summary{
 		ClientDestinationPair: e,
 		Count:                 int(min(max(math.Round(n), 1), traffic.MaxCallCount)),
 		FirstSeen:             h.firstSeen(s),
@@ -182,7 +182,7 @@ func (h *CallHistory) summarize(e traffic.ClientDestinationPair, n float64, s st
 }
 
 // Calls returns the calls to h.Namespaces, sorted by destination.
-func (h *CallHistory) Calls() []traffic.ObservedTrafficSummary {
+func (h *CallHistory) Calls() []traffic.Summary {
 	// A waypoint is relevant if it is in one of the namespaces or serves one.
 	relevant := map[string]bool{}
 	for e := range h.calls {
@@ -193,7 +193,7 @@ func (h *CallHistory) Calls() []traffic.ObservedTrafficSummary {
 	include := func(e traffic.ClientDestinationPair) bool {
 		return slices.Contains(h.Namespaces, e.Namespace) || e.Namespace == "" && relevant[e.Waypoint]
 	}
-	all := map[traffic.ClientDestinationPair]traffic.ObservedTrafficSummary{}
+	all := map[traffic.ClientDestinationPair]traffic.Summary{}
 	// The dry-run counter has no port, and no namespace for a ServiceEntry.
 	sameCalls := map[traffic.ClientDestinationPair][]traffic.ClientDestinationPair{}
 	for e, c := range h.calls {
@@ -222,7 +222,7 @@ func (h *CallHistory) Calls() []traffic.ObservedTrafficSummary {
 			all[same] = s
 		}
 	}
-	return slices.SortedFunc(maps.Values(all), func(a, b traffic.ObservedTrafficSummary) int {
+	return slices.SortedFunc(maps.Values(all), func(a, b traffic.Summary) int {
 		return comparePairs(a.ClientDestinationPair, b.ClientDestinationPair)
 	})
 }

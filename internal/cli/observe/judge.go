@@ -327,7 +327,7 @@ func (c *checker) judgeAtPodOf(s *subject, call *call, to istio.Object) {
 		c.addEnforcer(s, p)
 		c.markReported(s, p, call)
 		direct := *p
-		direct.PrecedingWaypointIdentity = ""
+		direct.WaypointIdentity = ""
 		direct.PrecedingRules = nil
 		direct.ReceivesPlaintext = call.ClientIdentity == ""
 		direct.RejectionReason = ""

@@ -51,7 +51,7 @@ func newPolicies(set *manifest.Set, path pathnorm.Options) (*policies, error) {
 		paths:   map[pathKey][]*proxypath.Proxy{},
 		applied: map[*proxypath.Proxy]applied{},
 	}
-	if enforced := set.CopyWithDryRunPoliciesEnforced(); enforced != nil {
+	if enforced := set.WithDryRunEnforced(); enforced != nil {
 		p.future = replayer(enforced)
 		p.hasDryRun = true
 	}
@@ -95,7 +95,7 @@ func (p *policies) reachesAllPods(namespace string) bool { return p.reachesPods(
 
 func (p *policies) isInInput(o istio.Object) bool {
 	set := p.today.Manifests
-	return set.Service(o) != nil || set.HasPolicyTargetingObject(o) ||
+	return set.Service(o) != nil || set.IsTargeted(o) ||
 		slices.ContainsFunc(set.Workloads(o.Namespace), func(w *istio.Workload) bool {
 			return o.Kind == "Workload" && w.Name == o.Name
 		})
@@ -110,9 +110,9 @@ func (p *policies) proxiesTo(to istio.Object, waypoint string, tcp bool) []*prox
 	if ok {
 		return all
 	}
-	plan, err := proxypath.FindPossiblePaths(p.future.Manifests, proxypath.ClientAndDestinationOptions{
-		TargetOptions:       manifest.TargetOptions{TargetName: manifest.ObjectName(to), Waypoint: waypoint, TCP: tcp},
-		SkipTargetNameCheck: true,
+	plan, err := proxypath.FindPossiblePaths(p.future.Manifests, proxypath.Options{
+		TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(to), Waypoint: waypoint, TCP: tcp},
+		SkipNameCheck: true,
 	})
 	if err == nil { // otherwise, the callers find that the destination is not in the input
 		for _, path := range plan.Paths {

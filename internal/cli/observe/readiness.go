@@ -406,7 +406,7 @@ func (c *checker) checkCronJobs(s *subject) {
 			continue
 		}
 		e := entryFor(traffic.ClientDestinationPair{
-			ClientIdentity: c.Manifests.ServiceAccountPrincipal(job.Namespace, job.ServiceAccount),
+			ClientIdentity: c.Manifests.Principal(job.Namespace, job.ServiceAccount),
 		})
 		if d, err := future.Decide(e); err != nil || d.Decision != traffic.Allowed {
 			s.add(kindCronJob, "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not "+
@@ -417,5 +417,5 @@ func (c *checker) checkCronJobs(s *subject) {
 }
 
 func entryFor(e traffic.ClientDestinationPair) *traffic.LogEntry {
-	return (&traffic.ObservedTrafficSummary{ClientDestinationPair: e, Count: 1}).ToLogEntry()
+	return (&traffic.Summary{ClientDestinationPair: e, Count: 1}).ToLogEntry()
 }

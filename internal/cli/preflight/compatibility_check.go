@@ -96,12 +96,12 @@ func (c *checker) add(name string, f IncompatibleSetting) {
 }
 
 // addUnsupported records the unsupported fields and the parts that fail closed.
-func (c *checker) addUnsupported(report *config.UnsupportedConfigReport, fields []config.UnsupportedFieldOccurrence) {
-	sources := c.dump.sourceObjectsByXDSResource
-	failsClosed := map[xdsResourceOrFilterChainID]bool{}
+func (c *checker) addUnsupported(report *config.Report, fields []config.UnsupportedFieldOccurrence) {
+	sources := c.dump.sources
+	failsClosed := map[partID]bool{}
 	for _, f := range fields {
 		if f.Class > xdsfields.IgnoredWithoutEffect {
-			p := xdsResourceOrFilterChainID{f.TypeURL, f.Name, f.FilterChainName}
+			p := partID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
 			c.add(cmp.Or(f.FilterChainName, f.Name), IncompatibleSetting{
 				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, ImpactDescription: f.Reason,
@@ -109,10 +109,10 @@ func (c *checker) addUnsupported(report *config.UnsupportedConfigReport, fields 
 			})
 		}
 	}
-	for _, r := range report.UnappliedResources {
+	for _, r := range report.Unapplied {
 		_, chain, _ := strings.Cut(r.Resource, chainSeparator)
 		// Not already reported for one of its fields.
-		if p := (xdsResourceOrFilterChainID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
+		if p := (partID{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			c.add(cmp.Or(chain, r.Name), IncompatibleSetting{
 				FailsClosed: true, Setting: r.Resource, ImpactDescription: r.Reason, SourceKubeObjects: sources[p],
 			})
@@ -125,20 +125,20 @@ const chainSeparator = ", filter chain "
 
 // addNotes records the compiler's notes as differences, and returns them
 // grouped by text.
-func (c *checker) addNotes(notes []config.IgnoredSettingWarning) (remarks []Remark) {
+func (c *checker) addNotes(notes []config.Warning) (remarks []Remark) {
 	index := map[string]int{}
 	for _, n := range notes {
 		if _, seen := index[n.Text]; !seen {
 			index[n.Text] = len(remarks)
-			remarks = append(remarks, Remark{Text: n.Text, Example: n.ResourceKindAndName})
+			remarks = append(remarks, Remark{Text: n.Text, Example: n.Resource})
 		}
 		remarks[index[n.Text]].Count++
 		if isSameAsEnvoy(n.Text) {
 			continue
 		}
-		_, name, inChain := strings.Cut(n.ResourceKindAndName, chainSeparator)
+		_, name, inChain := strings.Cut(n.Resource, chainSeparator)
 		if !inChain {
-			_, name, _ = strings.Cut(n.ResourceKindAndName, " ")
+			_, name, _ = strings.Cut(n.Resource, " ")
 		}
 		setting, effect, _ := strings.Cut(n.Text, ": ")
 		c.add(name, IncompatibleSetting{Setting: setting, ImpactDescription: effect})
@@ -156,12 +156,12 @@ func isSameAsEnvoy(note string) bool {
 // differences, content that the dump lacks, and filters that may depend on the
 // reported version.
 func (c *checker) addInspections(version *versionChange) {
-	ids := slices.SortedFunc(maps.Keys(c.dump.parts), func(a, b xdsResourceOrFilterChainID) int {
+	ids := slices.SortedFunc(maps.Keys(c.dump.parts), func(a, b partID) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.filterChainName, b.filterChainName))
 	})
 	for _, id := range ids {
 		name := cmp.Or(id.filterChainName, id.name)
-		in := inspect(c.dump.decodePart(id), c.dump.sourceObjectsByXDSResource[id])
+		in := inspect(c.dump.decodePart(id), c.dump.sources[id])
 		for _, f := range in.differences {
 			c.add(name, f)
 		}
@@ -205,7 +205,7 @@ func (c *checker) addProxyConfig() {
 // chainNames returns the set of all filter chain names in d.
 func (d *ConfigDump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
-	for p := range d.sourceObjectsByXDSResource {
+	for p := range d.sources {
 		if p.filterChainName != "" {
 			out[p.filterChainName] = config.Resource{}
 		}

@@ -33,12 +33,12 @@ const MaxDumpBytes = 1 << 30
 type ConfigDump struct {
 	Node      *corev3.Node
 	Resources config.Resources
-	// sourceObjectsByXDSResource lists the user's Kubernetes objects that
-	// istiod names in each resource or filter chain.
-	sourceObjectsByXDSResource map[xdsResourceOrFilterChainID][]string
+	// sources lists the user's Kubernetes objects that istiod names in each
+	// resource or filter chain.
+	sources map[partID][]string
 	// parts holds the JSON of each filter chain and cluster, and extensions
 	// holds that of each filter that is a separate resource.
-	parts      map[xdsResourceOrFilterChainID]json.RawMessage
+	parts      map[partID]json.RawMessage
 	extensions map[string]json.RawMessage
 	// rejections has Envoy's reason for each listener whose newest version it
 	// has rejected.
@@ -48,9 +48,8 @@ type ConfigDump struct {
 	unknownFieldErrors []string
 }
 
-// A xdsResourceOrFilterChainID identifies an xDS resource, or one filter chain
-// of a listener.
-type xdsResourceOrFilterChainID struct{ typeURL, name, filterChainName string }
+// A partID identifies an xDS resource, or one filter chain of a listener.
+type partID struct{ typeURL, name, filterChainName string }
 
 // A dumpSection is one element of a config_dump's "configs" list. It has the
 // fields of all section types that this package reads.
@@ -125,10 +124,10 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 		return nil, errors.New("is not an Envoy config_dump; " + expectedInput)
 	}
 	d := &ConfigDump{
-		Node:                       &corev3.Node{},
-		sourceObjectsByXDSResource: map[xdsResourceOrFilterChainID][]string{},
-		parts:                      map[xdsResourceOrFilterChainID]json.RawMessage{},
-		extensions:                 map[string]json.RawMessage{},
+		Node:       &corev3.Node{},
+		sources:    map[partID][]string{},
+		parts:      map[partID]json.RawMessage{},
+		extensions: map[string]json.RawMessage{},
 	}
 	for i := range all.Configs {
 		if err := d.readSection(&all.Configs[i]); err != nil {
@@ -192,7 +191,7 @@ func (d *ConfigDump) addResource(typeURL string, raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	m := config.NewProtoForTypeURL(typeURL)
+	m := config.NewMessage(typeURL)
 	if err := d.decodeMessage(valid, m); err != nil {
 		return err
 	}
@@ -288,8 +287,8 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 // which it was generated. For a listener, it records them per filter chain.
 func (d *ConfigDump) recordParts(typeURL, name string, raw json.RawMessage) {
 	record := func(chain string, raw json.RawMessage) {
-		id := xdsResourceOrFilterChainID{typeURL, name, chain}
-		d.sourceObjectsByXDSResource[id] = findSourceKubeObjects(raw)
+		id := partID{typeURL, name, chain}
+		d.sources[id] = findSourceKubeObjects(raw)
 		if typeURL == config.TypeListener || typeURL == config.TypeCluster {
 			d.parts[id] = raw
 		}
@@ -316,7 +315,7 @@ func (d *ConfigDump) recordParts(typeURL, name string, raw json.RawMessage) {
 
 // decodePart returns a filter chain or cluster, with the configuration of each
 // filter that is a separate resource filled in.
-func (d *ConfigDump) decodePart(id xdsResourceOrFilterChainID) object {
+func (d *ConfigDump) decodePart(id partID) object {
 	tree, _ := decodeTree(d.parts[id]) // this JSON has been decoded before
 	walk(tree, func(filter object) {
 		name, _ := filter["name"].(string)

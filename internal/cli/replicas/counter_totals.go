@@ -21,7 +21,7 @@ type totalsAcrossReplicas struct {
 	// serve only as a baseline.
 	hasBaselineSample         bool
 	totalsByRoute             map[metrics.RouteKey]*routeTotals
-	decisionCountByPolicy     map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
+	decisionCountByPolicy     map[admin.DecisionCount]uint64 // keys have Decisions set to 0
 	failedRequestCounts       map[failureKey]diagnosis.FailureCount
 	descriptionByFailureCause map[failures.Cause]string
 	countsByCaller            map[metrics.CallerKey]metrics.CallerCounts
@@ -46,7 +46,7 @@ func newFailureKey(f *diagnosis.FailureCount) failureKey {
 func newCounterTotals() *totalsAcrossReplicas {
 	return &totalsAcrossReplicas{
 		startTime: time.Now(), totalsByRoute: map[metrics.RouteKey]*routeTotals{},
-		decisionCountByPolicy:     map[admin.PolicyDecisionCount]uint64{},
+		decisionCountByPolicy:     map[admin.DecisionCount]uint64{},
 		failedRequestCounts:       map[failureKey]diagnosis.FailureCount{},
 		descriptionByFailureCause: map[failures.Cause]string{},
 		countsByCaller:            map[metrics.CallerKey]metrics.CallerCounts{},
@@ -67,24 +67,24 @@ func counterIncrease(before, now uint64) uint64 {
 
 // addIncreaseBetweenSamples adds to the totals the amount by which one
 // replica's counters grew between an earlier and a later /top response.
-func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopResponse) {
 	if t.hasBaselineSample {
 		t.addRoutes(before, now)
 		t.addCallers(before, now)
 	}
-	decisions := map[admin.PolicyDecisionCount]uint64{}
-	for _, p := range before.PolicyDecisionCounts {
+	decisions := map[admin.DecisionCount]uint64{}
+	for _, p := range before.Decisions {
 		n := p.Decisions
 		p.Decisions = 0
 		decisions[p] = n
 	}
-	for _, p := range now.PolicyDecisionCounts {
+	for _, p := range now.Decisions {
 		n := p.Decisions
 		p.Decisions = 0
 		t.decisionCountByPolicy[p] += counterIncrease(decisions[p], n)
 	}
 	addFailures(t.failedRequestCounts, before.FailureCounts, now.FailureCounts)
-	addFailures(t.applicationErrors, before.ClientErrorsFromBackends, now.ClientErrorsFromBackends)
+	addFailures(t.applicationErrors, before.AppClientErrors, now.AppClientErrors)
 	addFailures(t.retried, before.Retried, now.Retried)
 	addFailures(t.failedOpen, before.FailedOpen, now.FailedOpen)
 	maps.Copy(t.descriptionByFailureCause, now.FailureCauseDescriptions)
@@ -111,7 +111,7 @@ func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []dia
 	}
 }
 
-func (t *totalsAcrossReplicas) addCallers(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addCallers(before, now *admin.TopResponse) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -128,7 +128,7 @@ func (t *totalsAcrossReplicas) addCallers(before, now *admin.TopEndpointResponse
 	}
 }
 
-func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse) {
+func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopResponse) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
 	// Otherwise the proxy has restarted the count.
 	if before.CountingSince.Equal(now.CountingSince) {
@@ -157,10 +157,10 @@ func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopEndpointResponse)
 }
 
 // snapshot returns a copy of the totals in a stable order.
-func (t *totalsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
-	out := &admin.TopEndpointResponse{
+func (t *totalsAcrossReplicas) snapshot() *admin.TopResponse {
+	out := &admin.TopResponse{
 		CountingSince: t.startTime, RouteCounts: []metrics.RouteCounts{},
-		PolicyDecisionCounts:     []admin.PolicyDecisionCount{},
+		Decisions:                []admin.DecisionCount{},
 		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failedRequestCounts)),
 		FailureCauseDescriptions: maps.Clone(t.descriptionByFailureCause),
 	}
@@ -175,19 +175,19 @@ func (t *totalsAcrossReplicas) snapshot() *admin.TopEndpointResponse {
 	}
 	for p, n := range t.decisionCountByPolicy {
 		p.Decisions = n
-		out.PolicyDecisionCounts = append(out.PolicyDecisionCounts, p)
+		out.Decisions = append(out.Decisions, p)
 	}
 	slices.SortFunc(out.RouteCounts, func(a, b metrics.RouteCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route),
 			cmp.Compare(a.Backend, b.Backend))
 	})
-	slices.SortFunc(out.PolicyDecisionCounts, func(a, b admin.PolicyDecisionCount) int {
+	slices.SortFunc(out.Decisions, func(a, b admin.DecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
 			cmp.Compare(a.Result, b.Result), cmp.Compare(a.EnforcementMode, b.EnforcementMode))
 	})
 	latestFirst := func(a, b diagnosis.FailureCount) int { return b.LastFailureAt.Compare(a.LastFailureAt) }
 	slices.SortFunc(out.FailureCounts, latestFirst)
-	out.ClientErrorsFromBackends = slices.SortedFunc(maps.Values(t.applicationErrors), latestFirst)
+	out.AppClientErrors = slices.SortedFunc(maps.Values(t.applicationErrors), latestFirst)
 	out.Retried = slices.SortedFunc(maps.Values(t.retried), latestFirst)
 	out.FailedOpen = slices.SortedFunc(maps.Values(t.failedOpen), latestFirst)
 	out.CallerCounts = slices.SortedFunc(maps.Values(t.countsByCaller), func(a, b metrics.CallerCounts) int {

@@ -12,26 +12,26 @@ import (
 
 // newTopSnapshot returns a /top response with n requests that each took micros
 // microseconds.
-func newTopSnapshot(since int64, n, micros uint64) *admin.TopEndpointResponse {
-	return &admin.TopEndpointResponse{
+func newTopSnapshot(since int64, n, micros uint64) *admin.TopResponse {
+	return &admin.TopResponse{
 		CountingSince: time.Unix(since, 0),
 		RouteCounts: []metrics.RouteCounts{{
 			RouteKey: metrics.RouteKey{Service: "cart"}, Requests: n,
 			Durations: []metrics.DurationCount{{Micros: micros, Count: n}},
 		}},
-		PolicyDecisionCounts: []admin.PolicyDecisionCount{{Policy: "shop/read", Decisions: n}},
-		FailureCounts:        []diagnosis.FailureCount{{FailureGroupID: "x", Count: n}},
+		Decisions:     []admin.DecisionCount{{Policy: "shop/read", Decisions: n}},
+		FailureCounts: []diagnosis.FailureCount{{FailureGroupID: "x", Count: n}},
 	}
 }
 
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newCounterTotals()
 	// Another client was already watching.
-	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(1, 500, 9000))
+	totals.addIncreaseBetweenSamples(&admin.TopResponse{}, newTopSnapshot(1, 500, 9000))
 	totals.hasBaselineSample = true
 	totals.addIncreaseBetweenSamples(newTopSnapshot(1, 500, 9000), newTopSnapshot(1, 502, 9000))
 	// A new pod.
-	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(2, 98, 1000))
+	totals.addIncreaseBetweenSamples(&admin.TopResponse{}, newTopSnapshot(2, 98, 1000))
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
@@ -39,10 +39,10 @@ func TestTotalsAddHistograms(t *testing.T) {
 		!reflect.DeepEqual(got.RouteCounts[0].Durations, want) {
 		t.Errorf("routes = %+v, want 100 requests with durations %v", got.RouteCounts, want)
 	}
-	if len(got.PolicyDecisionCounts) != 1 || got.PolicyDecisionCounts[0].Decisions != 600 ||
+	if len(got.Decisions) != 1 || got.Decisions[0].Decisions != 600 ||
 		len(got.FailureCounts) != 1 ||
 		got.FailureCounts[0].Count != 600 {
-		t.Errorf("policies = %+v, failures = %+v; want 600 since the pods started", got.PolicyDecisionCounts,
+		t.Errorf("policies = %+v, failures = %+v; want 600 since the pods started", got.Decisions,
 			got.FailureCounts)
 	}
 }
@@ -50,7 +50,7 @@ func TestTotalsAddHistograms(t *testing.T) {
 func TestTotalsSurviveCounterReset(t *testing.T) {
 	totals := newCounterTotals()
 	totals.hasBaselineSample = true
-	totals.addIncreaseBetweenSamples(&admin.TopEndpointResponse{}, newTopSnapshot(1, 10, 1000))
+	totals.addIncreaseBetweenSamples(&admin.TopResponse{}, newTopSnapshot(1, 10, 1000))
 	totals.addIncreaseBetweenSamples(newTopSnapshot(1, 10, 1000), newTopSnapshot(2, 15, 1000))
 	if got := totals.snapshot().RouteCounts[0].Requests; got != 25 {
 		t.Errorf("requests = %d, want 25", got)

@@ -23,8 +23,8 @@ type tapEvent struct {
 // report whenever the number of replicas that are streaming changes. Both are
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
-func (s *WaypointPodTracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
-	report func(*admin.ReplicaQuerySummary),
+func (s *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
+	report func(*admin.ReplicaSummary),
 ) error {
 	var streams sync.WaitGroup
 	defer streams.Wait()
@@ -34,7 +34,7 @@ func (s *WaypointPodTracker) Tap(ctx context.Context, filter url.Values, emit fu
 	events := make(chan tapEvent)
 	active := map[*replica]bool{}
 	results := map[*replica]error{}
-	var reported *admin.ReplicaQuerySummary
+	var reported *admin.ReplicaSummary
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
 			s.mu.Lock()
@@ -44,7 +44,7 @@ func (s *WaypointPodTracker) Tap(ctx context.Context, filter url.Values, emit fu
 					streams.Go(func() { s.streamTap(ctx, r, filter, events) })
 				}
 			}
-			coverage := s.summarizeWhichPodsResponded(results)
+			coverage := s.summarize(results)
 			changed = s.replicaChanged
 			s.mu.Unlock()
 			switch {
@@ -76,7 +76,7 @@ func (s *WaypointPodTracker) Tap(ctx context.Context, filter url.Values, emit fu
 
 // streamTap sends a replica's requests to events. It reopens a broken stream
 // until the replica is gone or ctx is canceled.
-func (s *WaypointPodTracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
+func (s *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
 	send := func(e tapEvent) error {
 		select {
 		case events <- e:

@@ -16,7 +16,7 @@ import (
 // waypoint and merges the request statistics into one snapshot. The merged
 // counters never decrease between calls, because they still include the
 // requests of replicas that have exited.
-func (s *WaypointPodTracker) MergedTopSnapshot(ctx context.Context) *admin.TopEndpointResponse {
+func (s *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -25,8 +25,8 @@ func (s *WaypointPodTracker) MergedTopSnapshot(ctx context.Context) *admin.TopEn
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.counterTotals.snapshot()
-	t.NodeID, t.TakenAt, t.QueriedReplicas = s.WaypointName(), at, s.summarizeWhichPodsResponded(results)
-	t.OngoingProxyProblems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
+	t.NodeID, t.TakenAt, t.QueriedReplicas = s.WaypointName(), at, s.summarize(results)
+	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
 	for _, r := range s.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
@@ -43,7 +43,7 @@ func (s *WaypointPodTracker) MergedTopSnapshot(ctx context.Context) *admin.TopEn
 // mergeHealth adds the state and the problems that the replica in the named pod
 // reported to the combined snapshot t. The waypoint is live if any replica is,
 // and connected to istiod only if all replicas are.
-func mergeHealth(t *admin.TopEndpointResponse, pod string, one *admin.TopEndpointResponse) {
+func mergeHealth(t *admin.TopResponse, pod string, one *admin.TopResponse) {
 	if t.ServerState != "LIVE" {
 		t.ServerState, t.NotReadyReason = one.ServerState, one.NotReadyReason
 	}
@@ -53,21 +53,21 @@ func mergeHealth(t *admin.TopEndpointResponse, pod string, one *admin.TopEndpoin
 			t.ControlPlane.Error = "pod " + pod + ": " + cmp.Or(one.ControlPlane.Error, "not connected")
 		}
 	}
-	for _, p := range one.OngoingProxyProblems {
-		if !slices.ContainsFunc(t.OngoingProxyProblems, func(q problems.Problem) bool {
+	for _, p := range one.Problems {
+		if !slices.ContainsFunc(t.Problems, func(q problems.Problem) bool {
 			return p.Kind == q.Kind && p.Reason == q.Reason && p.AffectedScope == q.AffectedScope
 		}) {
-			t.OngoingProxyProblems = append(t.OngoingProxyProblems, p)
+			t.Problems = append(t.Problems, p)
 		}
 	}
 }
 
 // sampleReplica reads a replica's /top and adds the increase to the totals.
-func (s *WaypointPodTracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
+func (s *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
-	now := &admin.TopEndpointResponse{}
+	now := &admin.TopResponse{}
 	if err == nil {
 		err = json.Unmarshal(body, now)
 	}

@@ -21,7 +21,7 @@ const (
 
 // trackPods keeps the set in sync with the cluster until ctx is canceled,
 // starting from the given pods.
-func (s *WaypointPodTracker) trackPods(ctx context.Context, pods []Pod) {
+func (s *Tracker) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
 		next := time.Now().Add(podRelistInterval)
 		if mayWatch {
@@ -49,7 +49,7 @@ func (s *WaypointPodTracker) trackPods(ctx context.Context, pods []Pod) {
 
 // watchPods applies pod events to the set as they arrive. Polling would be too
 // slow, because a new pod receives traffic about a second after it starts.
-func (s *WaypointPodTracker) watchPods(ctx context.Context, pods []Pod) error {
+func (s *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 	limited, cancel := context.WithTimeout(ctx, podWatchDuration)
 	defer cancel()
 	var pending []byte

@@ -33,7 +33,7 @@ func FetchRecent(ctx context.Context, base string, query url.Values) (*admin.Rec
 // Recent merges the recent requests of all replicas that match query, newest
 // first. If last is positive, it returns at most that many. It fails only if no
 // replica responds.
-func (s *WaypointPodTracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
+func (s *Tracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
 	var mu sync.Mutex
 	merged := &admin.RecentResponse{Requests: []*admin.TapStreamMessage{}}
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
@@ -50,7 +50,7 @@ func (s *WaypointPodTracker) Recent(ctx context.Context, query url.Values, last 
 		return nil
 	})
 	s.mu.Lock()
-	merged.Replicas = s.summarizeWhichPodsResponded(results)
+	merged.Replicas = s.summarize(results)
 	s.mu.Unlock()
 	if merged.Replicas.IncludedPodCount == 0 {
 		return nil, errors.New("cannot read the recent requests of any replica: " + merged.Replicas.String())

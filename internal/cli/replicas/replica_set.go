@@ -25,10 +25,10 @@ const (
 	drainSampleInterval = 200 * time.Millisecond
 )
 
-// A WaypointPodTracker tracks the pods of one waypoint as they start and stop,
-// and keeps a port forward to the admin port of each. Its methods may be called
+// A Tracker tracks the pods of one waypoint as they start and stop, and keeps a
+// port forward to the admin port of each. Its methods may be called
 // concurrently.
-type WaypointPodTracker struct {
+type Tracker struct {
 	kubectl            kubectl.Command
 	namespace, gateway string
 	cancel             context.CancelFunc
@@ -47,7 +47,7 @@ type replica struct {
 	podName  string
 	sampleMu sync.Mutex // keeps samples in order
 
-	// The remaining fields are guarded by WaypointPodTracker.mu.
+	// The remaining fields are guarded by Tracker.mu.
 	stop          context.CancelFunc   // nil until the container runs
 	portForward   *kubectl.PortForward // nil while disconnected
 	disconnectErr error                // why the replica is disconnected, if known
@@ -55,7 +55,7 @@ type replica struct {
 	removed       bool // the pod is gone, or its container has restarted
 	// lastTopSnapshot is the baseline for the next sample, or nil if there is
 	// none.
-	lastTopSnapshot *admin.TopEndpointResponse
+	lastTopSnapshot *admin.TopResponse
 }
 
 // ConnectAndWatchGatewayPods connects to the pods of a Gateway and tracks them
@@ -64,13 +64,13 @@ type replica struct {
 // reached.
 func ConnectAndWatchGatewayPods(
 	ctx context.Context, k kubectl.Command, namespace, gateway string,
-) (*WaypointPodTracker, error) {
+) (*Tracker, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s := &WaypointPodTracker{
+	s := &Tracker{
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
 		replicas: map[string]*replica{}, counterTotals: newCounterTotals(), replicaChanged: make(chan struct{}),
 	}
@@ -125,7 +125,7 @@ func ChooseDefaultWaypointName(waypoints []string) string {
 }
 
 // awaitFirstConnectAttempts waits until each replica has connected or failed.
-func (s *WaypointPodTracker) awaitFirstConnectAttempts(ctx context.Context) error {
+func (s *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		s.mu.Lock()
 		pending, connected, changed := false, false, s.replicaChanged
@@ -157,24 +157,24 @@ func (s *WaypointPodTracker) awaitFirstConnectAttempts(ctx context.Context) erro
 }
 
 // WaypointName returns the waypoint's name as GATEWAY.NAMESPACE.
-func (s *WaypointPodTracker) WaypointName() string { return s.gateway + "." + s.namespace }
+func (s *Tracker) WaypointName() string { return s.gateway + "." + s.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.
-func (s *WaypointPodTracker) Close() {
+func (s *Tracker) Close() {
 	s.cancel()
 	s.workers.Wait()
 }
 
 // updateReplicas makes the set match pods: it connects to new pods and
 // disconnects from pods that no longer exist.
-func (s *WaypointPodTracker) updateReplicas(ctx context.Context, pods []Pod) {
+func (s *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	current := map[string]*replica{}
 	for i := range pods {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
-		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopEndpointResponse{}})
+		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
@@ -198,7 +198,7 @@ func (s *WaypointPodTracker) updateReplicas(ctx context.Context, pods []Pod) {
 
 // keepConnected connects to a replica, and reconnects with backoff until ctx is
 // canceled.
-func (s *WaypointPodTracker) keepConnected(ctx context.Context, r *replica) {
+func (s *Tracker) keepConnected(ctx context.Context, r *replica) {
 	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
 		err := s.forwardAdminPort(ctx, r)
@@ -223,7 +223,7 @@ func (s *WaypointPodTracker) keepConnected(ctx context.Context, r *replica) {
 
 // forwardAdminPort runs kubectl port-forward to the admin port of replica r,
 // and returns when the port forward fails.
-func (s *WaypointPodTracker) forwardAdminPort(ctx context.Context, r *replica) error {
+func (s *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
 	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.podName, AdminPort)
 	if err != nil {
 		return err
@@ -258,25 +258,25 @@ func (s *WaypointPodTracker) forwardAdminPort(ctx context.Context, r *replica) e
 
 // notifyReplicaChange wakes the goroutines that wait on s.replicaChanged. The
 // caller must hold s.mu.
-func (s *WaypointPodTracker) notifyReplicaChange() {
+func (s *Tracker) notifyReplicaChange() {
 	close(s.replicaChanged)
 	s.replicaChanged = make(chan struct{})
 }
 
 // sortedReplicas returns the replicas sorted by name. The caller must hold
 // s.mu.
-func (s *WaypointPodTracker) sortedReplicas() []*replica {
+func (s *Tracker) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int {
 		return cmp.Compare(a.podName, b.podName)
 	})
 }
 
-// summarizeWhichPodsResponded summarizes which of the waypoint's pods responded
-// to an admin request that was sent to all of them, and which did not. The map
-// results holds each replica's error, which is nil on success. The caller must
-// hold s.mu.
-func (s *WaypointPodTracker) summarizeWhichPodsResponded(results map[*replica]error) *admin.ReplicaQuerySummary {
-	c := &admin.ReplicaQuerySummary{}
+// summarize summarizes which of the waypoint's pods responded to an admin
+// request that was sent to all of them, and which did not. The map results
+// holds each replica's error, which is nil on success. The caller must hold
+// s.mu.
+func (s *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
+	c := &admin.ReplicaSummary{}
 	for _, r := range s.sortedReplicas() {
 		err, tried := results[r]
 		switch {
@@ -287,7 +287,7 @@ func (s *WaypointPodTracker) summarizeWhichPodsResponded(results map[*replica]er
 			continue
 		default:
 			reason := cmp.Or(r.disconnectErr, err, errors.New("connecting"))
-			c.PodsMissingFromResponse = append(c.PodsMissingFromResponse,
+			c.MissingPods = append(c.MissingPods,
 				admin.ReplicaMissingFromResponse{Pod: r.podName, Reason: reason.Error()})
 		}
 		c.TotalPodCount++
@@ -300,7 +300,7 @@ func (s *WaypointPodTracker) summarizeWhichPodsResponded(results map[*replica]er
 
 // forEachReplica calls f concurrently for every connected replica and returns
 // the error of each call.
-func (s *WaypointPodTracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
+func (s *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
 	s.mu.Lock()
@@ -322,7 +322,7 @@ func (s *WaypointPodTracker) forEachReplica(f func(*replica, *kubectl.PortForwar
 // GetFromAllPods requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
-func (s *WaypointPodTracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
+func (s *Tracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {

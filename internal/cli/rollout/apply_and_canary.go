@@ -16,11 +16,10 @@ import (
 
 // DedicatedWaypointOptions configures [Apply] and [PlanCanaryTrafficShift].
 type DedicatedWaypointOptions struct {
-	// WorkloadServiceAccount is the service account whose pods will use the
-	// waypoint.
-	WorkloadServiceAccount string
+	// ServiceAccount is the service account whose pods will use the waypoint.
+	ServiceAccount string
 	// WaypointName is the name of the Gateway. The default is the
-	// [WaypointName] of WorkloadServiceAccount.
+	// [WaypointName] of ServiceAccount.
 	WaypointName string
 	// TrafficType is the traffic type that the waypoint handles, in Istio's
 	// terms: "service", "workload" (traffic sent to pod IPs) or "all".
@@ -64,12 +63,12 @@ func WaypointName(account string) string {
 
 // GatewayName returns o.WaypointName or its default.
 func (o *DedicatedWaypointOptions) GatewayName() string {
-	return cmp.Or(o.WaypointName, WaypointName(o.WorkloadServiceAccount))
+	return cmp.Or(o.WaypointName, WaypointName(o.ServiceAccount))
 }
 
 // resolveWaypoint sets o.WaypointName to its default if it is empty, validates
 // the name, and returns a reference to the waypoint.
-func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypointRef, error) {
+func (o *DedicatedWaypointOptions) resolveWaypoint(f *Snapshot) (waypointRef, error) {
 	o.WaypointName = o.GatewayName()
 	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern().MatchString(o.WaypointName) ||
 		o.WaypointName == "none" {
@@ -91,7 +90,7 @@ func (o *DedicatedWaypointOptions) resolveWaypoint(f *NamespaceSnapshot) (waypoi
 // Apply returns the steps that create a waypoint for the pods of a service
 // account and for the Services that select those pods. The notes describe side
 // effects and limitations to the user.
-func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes []string, err error) {
+func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficType != "service" && o.TrafficType != "workload" && o.TrafficType != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.TrafficType)
 	}
@@ -103,11 +102,11 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 	if err != nil {
 		return nil, nil, err
 	}
-	if g := f.findGateway(newWaypoint.name); g != nil && g.isManuallyDeployedGateway() {
+	if g := f.findGateway(newWaypoint.name); g != nil && g.isManualGateway() {
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
-	services, notes, err := f.servicesBackedByServiceAccount(o.WorkloadServiceAccount)
+	services, notes, err := f.accountServices(o.ServiceAccount)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -116,13 +115,13 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 		services = nil
 	case len(services) == 0:
 		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
-			"traffic sent to their pod IPs", o.WorkloadServiceAccount)
+			"traffic sent to their pod IPs", o.ServiceAccount)
 	}
 	var moved, pods []*kubeObject
 	if o.TrafficPercent > 0 {
 		moved = slices.Clone(services)
 		if o.TrafficType != "service" {
-			pods = f.podsToMove(newWaypoint, o.WorkloadServiceAccount)
+			pods = f.podsToMove(newWaypoint, o.ServiceAccount)
 		}
 	}
 	steps, more, err := f.retargetPolicies(newWaypoint, append(moved, pods...))
@@ -150,8 +149,8 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.newWaitForPodsWithImageStep(newWaypoint, &o.Image),
-		newWaitForGatewayProgrammedStep(newWaypoint))
+	steps = append(steps, gatewayStep, f.waitImageStep(newWaypoint, &o.Image),
+		waitProgrammedStep(newWaypoint))
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
@@ -168,7 +167,7 @@ func Apply(f *NamespaceSnapshot, o DedicatedWaypointOptions) (steps []KubectlSte
 // trafficShiftSteps returns the steps that send the given percentage of the
 // Services' connections to newWaypoint. All precondition checks are first, so
 // that a failed check changes no label. The waits for istiod are last.
-func (f *NamespaceSnapshot) trafficShiftSteps(
+func (f *Snapshot) trafficShiftSteps(
 	services []*kubeObject, newWaypoint waypointRef, percent int,
 ) ([]KubectlStep, error) {
 	var checks, changes, waits []KubectlStep
@@ -178,7 +177,7 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 		if err != nil {
 			return nil, err
 		}
-		first, then, err := f.planStepsToShiftServiceTraffic(handedOver, newWaypoint, percent)
+		first, then, err := f.shiftSteps(handedOver, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
@@ -187,7 +186,7 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 			first = slices.Insert(first, 0, f.awaitFallbackWaypointStep(rest))
 		}
 		for _, step := range first {
-			if step.equivalentMergePatch != nil {
+			if step.patch != nil {
 				changes = append(changes, step)
 			} else if !slices.ContainsFunc(checks, func(c KubectlStep) bool {
 				return slices.Equal(c.Args, step.Args)
@@ -200,12 +199,9 @@ func (f *NamespaceSnapshot) trafficShiftSteps(
 	return slices.Concat(checks, h.listStepsInOrder(), changes, waits), nil
 }
 
-// servicesBackedByServiceAccount returns the Services that select pods of the
-// service account. The notes name the Services that also select pods of other
-// accounts.
-func (f *NamespaceSnapshot) servicesBackedByServiceAccount(
-	account string,
-) (services []*kubeObject, notes []string, err error) {
+// accountServices returns the Services that select pods of the service account.
+// The notes name the Services that also select pods of other accounts.
+func (f *Snapshot) accountServices(account string) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
 			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
@@ -238,7 +234,7 @@ func (f *NamespaceSnapshot) servicesBackedByServiceAccount(
 
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
-func (f *NamespaceSnapshot) applyGatewayStep(
+func (f *Snapshot) applyGatewayStep(
 	o *DedicatedWaypointOptions, services []*kubeObject, annotations jsonObject,
 ) (KubectlStep, error) {
 	labels := jsonObject{waypointForLabel: o.TrafficType}
@@ -269,7 +265,7 @@ func (f *NamespaceSnapshot) applyGatewayStep(
 	b, err := yaml.Marshal(manifest)
 	return KubectlStep{
 		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
-		equivalentMergePatch: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
+		patch: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -281,12 +277,12 @@ func (f *NamespaceSnapshot) applyGatewayStep(
 // ignore a Gateway without the label. A revision label on the namespace need
 // not be copied, because it applies to all Gateways in the namespace.
 // Without either, the value comes from another Gateway or the installation.
-func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
+func (f *Snapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
 	}
 	for _, s := range services {
-		if p := f.effectiveWaypointOfObject(s); p.namespace == f.namespaceName() {
+		if p := f.effectiveWaypoint(s); p.namespace == f.namespaceName() {
 			if g := f.findGateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
 				return g.Metadata.Labels[revisionLabel]
 			}
@@ -312,13 +308,13 @@ func (f *NamespaceSnapshot) istiodRevision(o *DedicatedWaypointOptions, services
 // the waypoint gets no traffic, and with 100 it becomes the Services' only
 // waypoint. Percentages in between require Istio 1.31.
 func PlanCanaryTrafficShift(
-	f *NamespaceSnapshot, o DedicatedWaypointOptions,
+	f *Snapshot, o DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
 	newWaypoint, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.servicesBackedByServiceAccount(o.WorkloadServiceAccount)
+	services, notes, err := f.accountServices(o.ServiceAccount)
 	// Include Services that use the waypoint but currently have no pods.
 	for i := range f.Services {
 		s := &f.Services[i]
@@ -343,8 +339,8 @@ func PlanCanaryTrafficShift(
 	var pods []*kubeObject
 	if o.TrafficPercent > 0 {
 		g := f.findGateway(newWaypoint.name)
-		if o.TrafficPercent == 100 && g.takes("workload") && !g.isManuallyDeployedGateway() {
-			pods = f.podsToMove(newWaypoint, o.WorkloadServiceAccount)
+		if o.TrafficPercent == 100 && g.takes("workload") && !g.isManualGateway() {
+			pods = f.podsToMove(newWaypoint, o.ServiceAccount)
 		}
 		if !g.takes("service") {
 			if services = nil; len(pods) == 0 {
@@ -356,13 +352,12 @@ func PlanCanaryTrafficShift(
 			return nil, nil, err
 		}
 		var image *string
-		if !g.isManuallyDeployedGateway() &&
-			strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
+		if !g.isManualGateway() && strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.newWaitForPodsWithImageStep(newWaypoint, image),
-				newWaitForGatewayProgrammedStep(newWaypoint))
+			append(steps, f.waitImageStep(newWaypoint, image),
+				waitProgrammedStep(newWaypoint))
 	}
 	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {

@@ -46,7 +46,7 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 // shopNamespaceState returns a namespace with one Service for the cart pods,
 // one for the web pods and one for both, plus any additional objects that are
 // passed as JSON. If waypoint is not empty, the namespace is labeled to use it.
-func shopNamespaceState(t *testing.T, waypoint string, more ...string) *NamespaceSnapshot {
+func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Snapshot {
 	t.Helper()
 	label := ""
 	if waypoint != "" {
@@ -55,9 +55,9 @@ func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Namespac
 	return parseState(t, strings.Replace(shopObjectsJSON, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
 }
 
-func parseState(t *testing.T, objects string) *NamespaceSnapshot {
+func parseState(t *testing.T, objects string) *Snapshot {
 	t.Helper()
-	f := &NamespaceSnapshot{getObject: fakeObjectGetter(shopPodOwners)}
+	f := &Snapshot{getObject: fakeObjectGetter(shopPodOwners)}
 	f.istio.RootNamespace, f.istio.TrustDomain = "istio-system", "cluster.local"
 	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, nil }
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
@@ -76,7 +76,7 @@ func parseState(t *testing.T, objects string) *NamespaceSnapshot {
 
 // stateAfterSteps returns the state of the namespace f after steps have been
 // applied.
-func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *NamespaceSnapshot {
+func stateAfterSteps(t *testing.T, f *Snapshot, steps []KubectlStep) *Snapshot {
 	t.Helper()
 	now := f.objects()
 	for i := range steps {
@@ -98,7 +98,7 @@ func stateAfterSteps(t *testing.T, f *NamespaceSnapshot, steps []KubectlStep) *N
 func mutatingCommands(steps []KubectlStep) string {
 	var out []string
 	for i := range steps {
-		if steps[i].equivalentMergePatch != nil {
+		if steps[i].patch != nil {
 			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.DefaultCommand), " <<")
 			out = append(out, strings.TrimPrefix(line, "kubectl "))
 		}
@@ -109,10 +109,10 @@ func mutatingCommands(steps []KubectlStep) string {
 // formatWaypointsOfTestService describes the waypoints of the cart Service: its
 // primary waypoint, followed by the canary percentage and canary waypoint if
 // there is one.
-func (f *NamespaceSnapshot) formatWaypointsOfTestService() string {
+func (f *Snapshot) formatWaypointsOfTestService() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
-			text := f.effectiveWaypointOfObject(s).name
+			text := f.effectiveWaypoint(s).name
 			if canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
 				text += " " + s.Metadata.Annotations[canaryWeightAnnotation] + "% " + canary.name
 			}
@@ -143,7 +143,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
-				o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
+				o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b"}
 				_, _ = fmt.Sscan(share, &o.TrafficPercent) // delete has no percentage
 				var steps []KubectlStep
 				var err error
@@ -194,7 +194,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 // unenforced, before anything changes, if its waypoint would be deleted or
 // would stop handling Service traffic.
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
-	loses := func(f *NamespaceSnapshot, steps []KubectlStep) string {
+	loses := func(f *Snapshot, steps []KubectlStep) string {
 		t.Helper()
 		lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
 		return fmt.Sprint(lost)
@@ -210,13 +210,13 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 		"label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("commands:\n%s\nwant the namespace's label removed", got)
 	}
-	steps, _, err = Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
+	steps, _, err = Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
 	f = stateAfterSteps(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("unenforced policies = %s, %v, want none", got, err)
 	}
 	steps, _, err = Apply(f,
-		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+		DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
 		t.Errorf("unenforced policies of a waypoint that stops serving Services = %s, %v, want shop/read", got, err)
 	}
@@ -232,7 +232,7 @@ func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.users, f.others = []string{"web"}, []*NamespaceSnapshot{parseState(t,
+	f.users, f.others = []string{"web"}, []*Snapshot{parseState(t,
 		`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`)}
 	steps, _, err := DeleteSteps(f, "own")
 	if got, want := mutatingCommands(steps),
@@ -250,7 +250,7 @@ delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want
 
 func TestApply(t *testing.T) {
 	o := DedicatedWaypointOptions{
-		WorkloadServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
+		ServiceAccount: "cart", Image: "registry.example/waypoint:1", TrafficType: "service", TrafficPercent: 100,
 	}
 	steps, notes, err := Apply(shopNamespaceState(t, ""), o)
 	if err != nil {
@@ -279,7 +279,7 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 			"web", steps[0].StdinManifest, notes)
 	}
 	if _, _, err := Apply(shopNamespaceState(t, ""),
-		DedicatedWaypointOptions{WorkloadServiceAccount: "card", TrafficType: "service"}); err == nil ||
+		DedicatedWaypointOptions{ServiceAccount: "card", TrafficType: "service"}); err == nil ||
 		!strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
@@ -294,7 +294,7 @@ func TestGatewayGetsRevisionLabel(t *testing.T) {
 	for want, o := range map[string]DedicatedWaypointOptions{
 		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
 	} {
-		o.WorkloadServiceAccount, o.TrafficType = "cart", "service"
+		o.ServiceAccount, o.TrafficType = "cart", "service"
 		steps, _, err := Apply(f, o)
 		if err != nil ||
 			!slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
@@ -321,7 +321,7 @@ func TestWaypointName(t *testing.T) {
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
 		if _, _, err := Apply(shopNamespaceState(t, ""),
-			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
+			DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", WaypointName: name}); err == nil {
 			t.Errorf("Apply() with the name %q succeeded, want an error", name)
 		}
 	}
@@ -363,7 +363,7 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
 		f.getObject = fakeObjectGetter(all)
 		steps, _, err := Apply(f,
-			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+			DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("owner %s: commands = %s\nwant %s", owner, got, want)
 		}

@@ -39,7 +39,7 @@ func (s objectSet) object(key string) *kubeObject {
 // canaryOf returns the canary waypoint of the object with the given key in s,
 // and the percentage of connections that it gets. It returns zero values if
 // there is none, or if istiod would ignore it.
-func (f *NamespaceSnapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
+func (f *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
 	if kind := s[key]["kind"]; kind != "Service" && kind != "ServiceEntry" || f.istio.OlderThan(firstCanaryRelease) {
 		return waypointRef{}, 0
 	}
@@ -54,7 +54,7 @@ func (f *NamespaceSnapshot) canaryOf(s objectSet, key string) (canary waypointRe
 	if canary == (waypointRef{}) || err != nil || percent < 0 || percent > 100 {
 		return waypointRef{}, 0
 	}
-	primary := (&NamespaceSnapshot{Namespace: *namespace}).effectiveWaypointOfObject(o)
+	primary := (&Snapshot{Namespace: *namespace}).effectiveWaypoint(o)
 	accepts := func(w waypointRef) bool {
 		if g := s.object(objectKey("Gateway", w.namespace, w.name)); g != nil {
 			return g.takes("service") && (w.namespace == o.namespace() || g.allows(namespace))

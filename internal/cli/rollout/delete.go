@@ -15,7 +15,7 @@ import (
 // The steps do not remove the Gateway from the targetRefs of policies and
 // extensions. A stale reference is harmless, whereas a policy without any
 // targetRefs would apply to the whole namespace.
-func DeleteSteps(f *NamespaceSnapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
+func DeleteSteps(f *Snapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
 	if err := cmp.Or(f.unread["namespace"], f.unread[serviceKind], f.unread[gatewayKind]); err != nil {
 		return nil, nil, err
 	}
@@ -65,7 +65,7 @@ func DeleteSteps(f *NamespaceSnapshot, waypoint string) (steps []KubectlStep, no
 			Args: []string{
 				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName(),
 			},
-			equivalentMergePatch: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
+			patch: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
 		})
 	}
 	for _, p := range f.extensionResources {
@@ -74,7 +74,7 @@ func DeleteSteps(f *NamespaceSnapshot, waypoint string) (steps []KubectlStep, no
 				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
 		}
 	}
-	if g != nil && g.isManuallyDeployedGateway() {
+	if g != nil && g.isManualGateway() {
 		notes = append(notes, "istiod does not manage the Deployment of waypoint "+waypoint+", so it keeps running: "+
 			"remove it with the tool that installed it, such as helm uninstall")
 	}
@@ -84,22 +84,22 @@ func DeleteSteps(f *NamespaceSnapshot, waypoint string) (steps []KubectlStep, no
 // detachNamespace returns the steps that remove the labels for the waypoint
 // deleted from f, whose Services are services by then, and the steps that wait
 // for the effect.
-func (f *NamespaceSnapshot) detachNamespace(
+func (f *Snapshot) detachNamespace(
 	deleted waypointRef, services []kubeObject, timeout time.Duration,
 ) (steps, waits []KubectlStep, notes []string, err error) {
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
-	for _, o := range slices.Concat(services, f.serviceAndWorkloadEntries, []kubeObject{f.Namespace}) {
+	for _, o := range slices.Concat(services, f.entries, []kubeObject{f.Namespace}) {
 		relabeled, rest := f.detachFromWaypointSteps(&o, deleted)
 		steps = append(steps, relabeled...)
 		if rest != (waypointRef{}) && len(relabeled) > 0 {
-			steps = slices.Insert(steps, 0, newWaitForGatewayProgrammedStep(rest))
+			steps = slices.Insert(steps, 0, waitProgrammedStep(rest))
 		}
-		uses := f.effectiveWaypointOfObject(&o) == deleted
+		uses := f.effectiveWaypoint(&o) == deleted
 		if o.Kind != "Service" && o.Kind != "ServiceEntry" || len(relabeled) == 0 && !uses {
 			continue
 		}
-		waits = append(waits, newWaitForWaypointBindingStep(&o, deleted, true))
+		waits = append(waits, waitBindingStep(&o, deleted, true))
 		for _, e := range f.extensionResources {
 			if uses && f.fallbackWaypoint(&o, deleted) == (waypointRef{}) && e.targets(o.Kind, o.Metadata.Name) {
 				addOnce(&notes, "%s will have no effect on %s without a waypoint", describeObject(&e), describeObject(&o))
@@ -114,7 +114,7 @@ func (f *NamespaceSnapshot) detachNamespace(
 // annotations on o that refer to the waypoint being deleted. If o was moved
 // from another waypoint, the steps also switch o back to that waypoint, which
 // is returned as the second result.
-func (f *NamespaceSnapshot) detachFromWaypointSteps(
+func (f *Snapshot) detachFromWaypointSteps(
 	o *kubeObject, deleted waypointRef,
 ) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}

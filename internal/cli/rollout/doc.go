@@ -4,15 +4,15 @@
 //
 //	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, installation.Options{Namespace: "shop"})
 //	steps, notes, err := rollout.Apply(state, rollout.DedicatedWaypointOptions{
-//		WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
+//		ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
 //		Image: "registry.example/gowaypoint/waypoint:0.1.0",
 //	})
 //	for _, s := range steps {
 //		fmt.Println(s.ShellCommand(kubectl.DefaultCommand))
 //	}
 //
-// [NamespaceSnapshot.Effects] predicts how the steps change decisions, and
-// [NamespaceSnapshot.Run] runs them and verifies the result.
+// [Snapshot.Effects] predicts how the steps change decisions, and
+// [Snapshot.Run] runs them and verifies the result.
 //
 // Every change is planned as a list of kubectl steps, so that users can review
 // the steps or run them manually.

@@ -38,7 +38,7 @@ func addOnce(list *[]string, format string, args ...any) {
 // A comparison collects the [Effects] of a plan.
 type comparison struct {
 	Effects
-	cluster        *NamespaceSnapshot
+	cluster        *Snapshot
 	kubectl        kubectl.Command
 	waypoint       waypointRef              // that the command acts on
 	models         map[string]*manifest.Set // by view
@@ -52,7 +52,7 @@ type comparison struct {
 
 // Effects compares the decisions of today with those at each point at which the
 // steps wait, and at their end. The steps act on the named waypoint.
-func (f *NamespaceSnapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
+func (f *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
 	c := &comparison{
 		cluster: f, kubectl: k, waypoint: waypointRef{f.namespaceName(), waypoint},
 		models: map[string]*manifest.Set{}, done: map[[2]*manifest.Set]bool{}, reports: map[string]*policydiff.Report{},
@@ -60,7 +60,7 @@ func (f *NamespaceSnapshot) Effects(k kubectl.Command, waypoint string, steps []
 	before, after := f.objects(), f.objects()
 	for i := range steps {
 		after.apply(&steps[i])
-		if steps[i].equivalentMergePatch == nil || i+1 < len(steps) && steps[i+1].equivalentMergePatch != nil {
+		if steps[i].patch == nil || i+1 < len(steps) && steps[i+1].patch != nil {
 			continue
 		}
 		if err := c.compareStates(before, after); err != nil {
@@ -82,7 +82,7 @@ func (f *NamespaceSnapshot) Effects(k kubectl.Command, waypoint string, steps []
 // addUnread reports the input that the comparison lacked.
 func (c *comparison) addUnread() {
 	f := c.cluster
-	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+	for _, n := range append([]*Snapshot{f}, f.others...) {
 		if n.routesErr != nil {
 			addOnce(&c.NotChecked, "routes in namespace %s: %s", n.namespaceName(), oneLine(n.routesErr))
 		}
@@ -253,15 +253,15 @@ type outcome struct {
 }
 
 func evaluate(side policydiff.PolicyRevision, q *query.Query) (outcome, error) {
-	e := proxypath.Evaluator{Manifests: side.Manifests, URLPathNormalization: side.PathOptions}
+	e := proxypath.Evaluator{Manifests: side.Manifests, Normalization: side.PathOptions}
 	results, err := e.Evaluate(side.Options, q)
 	if err != nil {
 		return outcome{}, err
 	}
-	out := outcome{waypoint: waypointOn(results.PossibleProxyChains)}
-	for _, path := range results.ProxyResultsForEachPath {
-		if r := proxypath.ResultOfDecidingProxy(path); r != nil && r.Decision() == proxypath.Deny {
-			out.deniedIdentity = cmp.Or(out.deniedIdentity, r.PrecedingWaypointIdentity)
+	out := outcome{waypoint: waypointOn(results.Chains)}
+	for _, path := range results.Results {
+		if r := proxypath.DecidingResult(path); r != nil && r.Decision() == proxypath.Deny {
+			out.deniedIdentity = cmp.Or(out.deniedIdentity, r.WaypointIdentity)
 		}
 	}
 	return out, nil
@@ -346,13 +346,13 @@ func identityOf(set *manifest.Set, w waypointRef) string {
 	if g := set.GatewayByName(w.namespace, w.name); g != nil {
 		account = cmp.Or(g.ServiceAccount, account)
 	}
-	return set.ServiceAccountPrincipal(w.namespace, account)
+	return set.Principal(w.namespace, account)
 }
 
 // mirrorIdentity returns the steps that add the principal to beside every
 // mention of the principal from in the policies for pods. They are printed
 // rather than run, because they grant access.
-func (f *NamespaceSnapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
+func (f *Snapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
 	_, from, _ = strings.Cut(from, "/ns/") // a policy may use an alias of the trust domain
 	_, to, _ = strings.Cut(to, "/ns/")
 	account := func(identity string) string { return strings.Replace(identity, "/sa/", "/", 1) }

@@ -42,7 +42,7 @@ func TestEffectsOfApply(t *testing.T) {
 	} {
 		f := shopNamespaceState(t, c.waypoint, c.policy)
 		steps, _, err := Apply(f,
-			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent})
+			DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func TestEffectsOfApply(t *testing.T) {
 
 func TestBrokenCanaryCanOnlyShrink(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint", admit("ALLOW", "waypoint"))
-	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10}
+	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10}
 	steps, _, err := Apply(f, o)
 	if err != nil {
 		t.Fatal(err)
@@ -76,14 +76,14 @@ func TestDeleteOfSharedWaypoint(t *testing.T) {
 {"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"shared","namespace":"infra"},` +
 		`"spec":{"gatewayClassName":"istio-waypoint",` +
 		`"listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]}}`
-	for want, change := range map[string]func(*NamespaceSnapshot){
-		"stop enforcing AuthorizationPolicy shop/read": func(f *NamespaceSnapshot) {
+	for want, change := range map[string]func(*Snapshot){
+		"stop enforcing AuthorizationPolicy shop/read": func(f *Snapshot) {
 			f.users = []string{"shop"}
-			f.others = []*NamespaceSnapshot{shopNamespaceState(t, `shared","istio.io/use-waypoint-namespace":"infra`)}
+			f.others = []*Snapshot{shopNamespaceState(t, `shared","istio.io/use-waypoint-namespace":"infra`)}
 		},
-		"cannot be searched":  func(f *NamespaceSnapshot) { f.usersErr = errors.New("forbidden") },
-		"is unknown: no luck": func(f *NamespaceSnapshot) { f.unread = map[string]error{policyKind: errors.New("no luck")} },
-		"[]":                  func(*NamespaceSnapshot) {},
+		"cannot be searched":  func(f *Snapshot) { f.usersErr = errors.New("forbidden") },
+		"is unknown: no luck": func(f *Snapshot) { f.unread = map[string]error{policyKind: errors.New("no luck")} },
+		"[]":                  func(*Snapshot) {},
 	} {
 		f := parseState(t, infra)
 		change(f)
@@ -97,7 +97,7 @@ func TestDeleteOfSharedWaypoint(t *testing.T) {
 func TestDeleteWaitsForPods(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
 	steps, _, err := Apply(f,
-		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
+		DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestDeleteWaitsForPods(t *testing.T) {
 func TestApplyInheritsParameters(t *testing.T) {
 	f := shopNamespaceState(t, "old", `{"kind":"Gateway","metadata":{"name":"old","namespace":"shop"},"spec":{`+
 		`"gatewayClassName":"istio-waypoint","infrastructure":{"parametersRef":{"kind":"ConfigMap","name":"big"}}}}`)
-	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service"})
+	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service"})
 	if err != nil || !strings.Contains(steps[0].StdinManifest, "name: big") {
 		t.Errorf("got %+v and error %v, want a Gateway with the old parametersRef", steps, err)
 	}
@@ -122,10 +122,10 @@ func TestApplyInheritsParameters(t *testing.T) {
 
 func TestCanaryResumesInterruptedRollback(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
-	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
+	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, _, _ := Apply(f, o)
 	f = stateAfterSteps(t, f, steps)
-	rollback, _, _ := PlanCanaryTrafficShift(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart"})
+	rollback, _, _ := PlanCanaryTrafficShift(f, DedicatedWaypointOptions{ServiceAccount: "cart"})
 	for i := range rollback {
 		interrupted := stateAfterSteps(t, f, rollback[:i])
 		steps, _, err := PlanCanaryTrafficShift(interrupted, o)

@@ -18,7 +18,7 @@ const firstCanaryRelease = 31
 
 // checkCanarySupport returns an error if istiod would ignore the percentage,
 // and a note if that is unknown.
-func (f *NamespaceSnapshot) checkCanarySupport(percent int) (notes []string, err error) {
+func (f *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
 	switch {
 	case percent%100 == 0:
 	case f.istio.OlderThan(firstCanaryRelease):
@@ -34,10 +34,10 @@ func (f *NamespaceSnapshot) checkCanarySupport(percent int) (notes []string, err
 // versionPin returns the value of [envoyfilter.PinAnnotation] that a new
 // gowaypoint waypoint needs to get the same EnvoyFilter patches as Envoy, or ""
 // if it needs none. The waypoint will serve the objects in moved.
-func (f *NamespaceSnapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
+func (f *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
 	gateways := []string{waypoint}
 	for _, o := range moved {
-		gateways = append(gateways, f.effectiveWaypointOfObject(o).name)
+		gateways = append(gateways, f.effectiveWaypoint(o).name)
 	}
 	filters, err := f.readEnvoyFilters()
 	if err != nil {
@@ -73,7 +73,7 @@ func (f *NamespaceSnapshot) versionPin(waypoint string, moved []*kubeObject) (pi
 
 // checkEnvoyFilterVersions checks that the replicas get the same EnvoyFilter
 // patches as the Envoy that istiod would deploy.
-func (r *StatusReport) checkEnvoyFilterVersions(f *NamespaceSnapshot, proxies []*proxyStatus, pin func(string) string) {
+func (r *StatusReport) checkEnvoyFilterVersions(f *Snapshot, proxies []*proxyStatus, pin func(string) string) {
 	proxies = slices.DeleteFunc(slices.Clone(proxies), func(p *proxyStatus) bool {
 		return p.topSnapshot == nil || p.istioVersion == "" || p.istioVersion == f.istio.Version
 	})

@@ -15,7 +15,7 @@ import (
 
 // stateWithVersionedFilter returns a namespace whose waypoint has an EnvoyFilter
 // with the given proxyVersion. An empty version of istiod is unknown.
-func stateWithVersionedFilter(t *testing.T, version, expression string) *NamespaceSnapshot {
+func stateWithVersionedFilter(t *testing.T, version, expression string) *Snapshot {
 	f := shopNamespaceState(t, "waypoint")
 	f.istio = installation.Istio{Version: version, RootNamespace: "shop"}
 	if version == "" {
@@ -39,7 +39,7 @@ func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
 		{"1.28.0", "^1.27", "1.27.9", "policy=warning"},
 	} {
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint"}
-		replica := &proxyStatus{topSnapshot: &admin.TopEndpointResponse{}, istioVersion: c.reported}
+		replica := &proxyStatus{topSnapshot: &admin.TopResponse{}, istioVersion: c.reported}
 		r.checkEnvoyFilterVersions(stateWithVersionedFilter(t, c.istiod, c.expression),
 			[]*proxyStatus{replica, replica}, func(string) string { return "pin" })
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
@@ -62,7 +62,7 @@ func TestApplyDependsOnRelease(t *testing.T) {
 		{"", "^1", 50, "not checked: a canary gets no traffic"},
 	} {
 		steps, notes, err := Apply(stateWithVersionedFilter(t, c.istiod, c.expression), DedicatedWaypointOptions{
-			WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent, Image: "a/b",
+			ServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent, Image: "a/b",
 		})
 		got := fmt.Sprintln(notes, err)
 		for _, s := range steps {
@@ -93,7 +93,7 @@ func TestStatusWarnsAboutShortGracePeriod(t *testing.T) {
 	for seconds, want := range map[int]string{2: "pod=warning", 30: ""} {
 		r := &StatusReport{}
 		r.checkGracePeriod([]*proxyStatus{
-			{topSnapshot: &admin.TopEndpointResponse{}, drain: 5 * time.Second, gracePeriod: &seconds},
+			{topSnapshot: &admin.TopResponse{}, drain: 5 * time.Second, gracePeriod: &seconds},
 		})
 		if got := formatFailuresAndWarnings(t, r); got != want {
 			t.Errorf("grace period of %d s: got %q, want %q", seconds, got, want)

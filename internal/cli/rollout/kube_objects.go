@@ -138,10 +138,10 @@ func (o *kubeObject) waypointMetadata() jsonObject {
 
 func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 
-// isManuallyDeployedGateway reports whether the Deployment of the Gateway o is
-// created by something other than istiod, such as the Helm chart. Such a
-// Gateway has a Hostname address.
-func (o *kubeObject) isManuallyDeployedGateway() bool {
+// isManualGateway reports whether the Deployment of the Gateway o is created by
+// something other than istiod, such as the Helm chart. Such a Gateway has a
+// Hostname address.
+func (o *kubeObject) isManualGateway() bool {
 	addresses, _ := o.Spec.Addresses.([]any)
 	return slices.ContainsFunc(addresses, func(a any) bool { return lookupPath(a, "type") == "Hostname" })
 }

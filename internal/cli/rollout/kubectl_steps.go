@@ -22,9 +22,9 @@ type KubectlStep struct {
 	// RepeatUntil, if not nil, repeats the invocation until its output meets
 	// the condition. Otherwise the invocation runs once.
 	RepeatUntil *ExpectedKubectlOutput
-	// equivalentMergePatch describes the step's effect on the cluster. It is
-	// nil for a step that only waits.
-	equivalentMergePatch *kubeObjectMergePatch
+	// patch describes the step's effect on the cluster. It is nil for a step
+	// that only waits.
+	patch *kubeObjectMergePatch
 	// podPatches describes the effect on the pods of a changed template, and
 	// undo reverts that change.
 	podPatches []kubeObjectMergePatch
@@ -100,7 +100,7 @@ func RunKubectlSteps(ctx context.Context, k kubectl.Command, steps []KubectlStep
 		var err error
 		switch s := &steps[i]; {
 		case s.awaitedReadiness != nil:
-			read := func(ctx context.Context) (*waypointDeploymentAndPods, error) {
+			read := func(ctx context.Context) (*waypointWorkload, error) {
 				return readWaypointWorkload(ctx, k, s.awaitedReadiness.waypoint)
 			}
 			// All readiness waits precede the first change to a Service or a
@@ -151,16 +151,16 @@ func (s *KubectlStep) pollUntilMet(ctx context.Context, k kubectl.Command) error
 // newSetLabelsStep returns a step that sets the given labels on o in one
 // update. A nil value removes the label.
 func newSetLabelsStep(o *kubeObject, labels jsonObject) KubectlStep {
-	return newLabelOrAnnotateStep("label", "labels", o, labels)
+	return metadataStep("label", "labels", o, labels)
 }
 
 // newSetAnnotationsStep returns a step that sets the given annotations on o in
 // one update. A nil value removes the annotation.
 func newSetAnnotationsStep(o *kubeObject, annotations jsonObject) KubectlStep {
-	return newLabelOrAnnotateStep("annotate", "annotations", o, annotations)
+	return metadataStep("annotate", "annotations", o, annotations)
 }
 
-func newLabelOrAnnotateStep(verb, field string, o *kubeObject, values jsonObject) KubectlStep {
+func metadataStep(verb, field string, o *kubeObject, values jsonObject) KubectlStep {
 	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
 	if o.Kind != "Namespace" {
 		args = append(args, "-n", o.Metadata.Namespace)
@@ -174,7 +174,7 @@ func newLabelOrAnnotateStep(verb, field string, o *kubeObject, values jsonObject
 		}
 	}
 	return KubectlStep{
-		Args: args, equivalentMergePatch: &kubeObjectMergePatch{
+		Args: args, patch: &kubeObjectMergePatch{
 			o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}},
 		},
 	}
@@ -188,7 +188,7 @@ func patchStep(o *kubeObject, patch jsonObject) KubectlStep {
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
 			"-p", string(b),
 		},
-		equivalentMergePatch: &kubeObjectMergePatch{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+		patch: &kubeObjectMergePatch{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
 
@@ -203,10 +203,10 @@ func kubectlResourceType(o *kubeObject) string {
 	return kind + "." + group
 }
 
-// newWaitForGatewayProgrammedStep returns a step that waits until istiod has
-// programmed the waypoint p. Traffic that is directed to a waypoint that does
-// not exist bypasses it and goes straight to the pods.
-func newWaitForGatewayProgrammedStep(p waypointRef) KubectlStep {
+// waitProgrammedStep returns a step that waits until istiod has programmed the
+// waypoint p. Traffic that is directed to a waypoint that does not exist
+// bypasses it and goes straight to the pods.
+func waitProgrammedStep(p waypointRef) KubectlStep {
 	return KubectlStep{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
@@ -215,10 +215,10 @@ func newWaitForGatewayProgrammedStep(p waypointRef) KubectlStep {
 	}
 }
 
-// newWaitForWaypointBindingStep returns a step that waits until istiod reports
-// that the Service o is bound to the given waypoint. If unbound is true, the
-// step waits until the Service is no longer bound to it.
-func newWaitForWaypointBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
+// waitBindingStep returns a step that waits until istiod reports that the
+// Service o is bound to the given waypoint. If unbound is true, the step waits
+// until the Service is no longer bound to it.
+func waitBindingStep(o *kubeObject, to waypointRef, unbound bool) KubectlStep {
 	return KubectlStep{
 		Args: []string{
 			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",

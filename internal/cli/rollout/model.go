@@ -22,10 +22,10 @@ type objectSet map[string]jsonObject
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
 // objects returns everything that was read, from all namespaces.
-func (f *NamespaceSnapshot) objects() objectSet {
+func (f *Snapshot) objects() objectSet {
 	all := slices.Clone(f.meshWide)
-	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
-		all = slices.Concat(all, n.Pods, n.Services, n.serviceAndWorkloadEntries, n.gateways, n.policies,
+	for _, n := range append([]*Snapshot{f}, f.others...) {
+		all = slices.Concat(all, n.Pods, n.Services, n.entries, n.gateways, n.policies,
 			n.extensionResources, n.routing)
 		// The model takes a Namespace to mean that it has all of its Gateways.
 		if n.unread[gatewayKind] == nil {
@@ -44,10 +44,10 @@ func (f *NamespaceSnapshot) objects() objectSet {
 
 // apply changes s as step would change the cluster.
 func (s objectSet) apply(step *KubectlStep) {
-	if step.equivalentMergePatch == nil {
+	if step.patch == nil {
 		return
 	}
-	for _, c := range append(slices.Clip(step.podPatches), *step.equivalentMergePatch) {
+	for _, c := range append(slices.Clip(step.podPatches), *step.patch) {
 		switch key := objectKey(c.kind, c.namespace, c.name); {
 		case c.mergePatch == nil:
 			delete(s, key)
@@ -87,7 +87,7 @@ func stringAt(v any, path ...string) string {
 // view returns s as input for the model, which gives each Service one waypoint.
 // A Service that splits its traffic gets w if prefer is true, and its other
 // waypoint if not.
-func (f *NamespaceSnapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
+func (f *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
 	accounts := map[string]string{} // of the Gateways' pods
 	for _, o := range s {
 		if gateway := stringAt(o, "metadata", "labels", gatewayNameLabel); o["kind"] == "Pod" && gateway != "" {
@@ -152,7 +152,7 @@ func pick(v any, fields ...string) jsonObject {
 // meshConfigMap returns a ConfigMap with the mesh settings that affect
 // decisions. If they could not be read, it assumes that the providers of the
 // CUSTOM policies in s exist.
-func (f *NamespaceSnapshot) meshConfigMap(s objectSet) jsonObject {
+func (f *Snapshot) meshConfigMap(s objectSet) jsonObject {
 	var configMap, config jsonObject
 	_ = json.Unmarshal(f.istio.MeshConfigMap, &configMap) // Discover has parsed both
 	_ = yaml.Unmarshal([]byte(stringAt(configMap, "data", "mesh")), &config)
@@ -178,8 +178,8 @@ func (f *NamespaceSnapshot) meshConfigMap(s objectSet) jsonObject {
 	}
 }
 
-// parseView returns the model of the result of [NamespaceSnapshot.view].
-func (f *NamespaceSnapshot) parseView(view []byte) (*manifest.Set, error) {
+// parseView returns the model of the result of [Snapshot.view].
+func (f *Snapshot) parseView(view []byte) (*manifest.Set, error) {
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "cluster.json", Data: view}}, manifest.Options{})
 	if err != nil {
 		return nil, fmt.Errorf("cannot evaluate the policies: %w", err)
@@ -190,18 +190,18 @@ func (f *NamespaceSnapshot) parseView(view []byte) (*manifest.Set, error) {
 }
 
 // pathOptions returns the options that select the requests to destination.
-func pathOptions(set *manifest.Set, destination istio.Object, tcp bool) proxypath.ClientAndDestinationOptions {
-	return proxypath.ClientAndDestinationOptions{
+func pathOptions(set *manifest.Set, destination istio.Object, tcp bool) proxypath.Options {
+	return proxypath.Options{
 		TargetOptions: manifest.TargetOptions{
 			TargetName: manifest.ObjectName(destination), TCP: tcp, Version: set.Mesh.Version,
 		},
-		SkipTargetNameCheck: true,
+		SkipNameCheck: true,
 	}
 }
 
 // waypointOn returns the waypoint on the paths of a request, or the zero value
 // if there is none.
-func waypointOn(paths *proxypath.PossibleProxyChains) waypointRef {
+func waypointOn(paths *proxypath.Chains) waypointRef {
 	for _, path := range paths.Paths {
 		for i := range path.Proxies {
 			if p := &path.Proxies[i]; p.Enforcer == istio.ByWaypoint {
@@ -213,7 +213,7 @@ func waypointOn(paths *proxypath.PossibleProxyChains) waypointRef {
 }
 
 // extensionsOn returns the extensions on the paths of a request that may deny it.
-func extensionsOn(paths *proxypath.PossibleProxyChains) (extensions []istio.Object) {
+func extensionsOn(paths *proxypath.Chains) (extensions []istio.Object) {
 	for _, path := range paths.Paths {
 		for _, u := range path.Unknowns {
 			if u.Scope == manifest.BeforePolicies || u.Scope == manifest.AfterPolicies {

@@ -10,31 +10,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 )
 
-// A NamespaceSnapshot is a snapshot of the resources in a namespace that affect
-// its waypoints.
-type NamespaceSnapshot struct {
+// A Snapshot is a snapshot of the resources in a namespace that affect its
+// waypoints.
+type Snapshot struct {
 	Namespace      kubeObject
 	Pods, Services []kubeObject
 	// PodWaitTimeout limits each wait for a waypoint's pods. Zero means
 	// DefaultTimeout.
 	PodWaitTimeout time.Duration
 
-	// serviceAndWorkloadEntries are the ServiceEntries and WorkloadEntries,
-	// which can use a waypoint as Services do.
-	serviceAndWorkloadEntries []kubeObject
-	gateways                  []kubeObject
-	policies                  []kubeObject // AuthorizationPolicies and RequestAuthentications
-	extensionResources        []kubeObject // the other kinds that can target a Gateway
-	routing                   []kubeObject // routes and PeerAuthentications
-	networkPolicies           []kubeObject
-	unread                    map[string]error // by kind
+	// entries are the ServiceEntries and WorkloadEntries, which can use a
+	// waypoint as Services do.
+	entries            []kubeObject
+	gateways           []kubeObject
+	policies           []kubeObject // AuthorizationPolicies and RequestAuthentications
+	extensionResources []kubeObject // the other kinds that can target a Gateway
+	routing            []kubeObject // routes and PeerAuthentications
+	networkPolicies    []kubeObject
+	unread             map[string]error // by kind
 	// routesErr is not among unread, because routes follow a Service to any
 	// waypoint and so need not stop a move.
 	routesErr error
 
 	// others are the namespaces that use a waypoint of this one, or whose
 	// waypoints this one uses. users names the former, unless usersErr is set.
-	others   []*NamespaceSnapshot
+	others   []*Snapshot
 	users    []string
 	usersErr error
 	// meshWide holds the objects of the root namespace, unless that is this one
@@ -52,8 +52,8 @@ type NamespaceSnapshot struct {
 }
 
 // in returns the snapshot of the named namespace, or nil if it was not read.
-func (f *NamespaceSnapshot) in(name string) *NamespaceSnapshot {
-	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+func (f *Snapshot) in(name string) *Snapshot {
+	for _, n := range append([]*Snapshot{f}, f.others...) {
 		if n.namespaceName() == name {
 			return n
 		}
@@ -62,8 +62,8 @@ func (f *NamespaceSnapshot) in(name string) *NamespaceSnapshot {
 }
 
 // withUsers returns f and the namespaces that refer to its waypoints.
-func (f *NamespaceSnapshot) withUsers() []*NamespaceSnapshot {
-	all := []*NamespaceSnapshot{f}
+func (f *Snapshot) withUsers() []*Snapshot {
+	all := []*Snapshot{f}
 	for _, name := range f.users {
 		all = append(all, f.in(name))
 	}
@@ -72,7 +72,7 @@ func (f *NamespaceSnapshot) withUsers() []*NamespaceSnapshot {
 
 // gateway returns the Gateway w of any namespace, or nil if it was not found.
 // The result missing is true if it is known not to exist.
-func (f *NamespaceSnapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
+func (f *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
 	n := f.in(w.namespace)
 	if n == nil {
 		return nil, false
@@ -83,10 +83,10 @@ func (f *NamespaceSnapshot) gateway(w waypointRef) (g *kubeObject, missing bool)
 
 // addObjects stores each Kubernetes object in the field of f that holds objects
 // of its kind, such as Pods or Services.
-func (f *NamespaceSnapshot) addObjects(objects []kubeObject) {
+func (f *Snapshot) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
-		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.serviceAndWorkloadEntries,
-		"WorkloadEntry":       &f.serviceAndWorkloadEntries,
+		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.entries,
+		"WorkloadEntry":       &f.entries,
 		"AuthorizationPolicy": &f.policies, "RequestAuthentication": &f.policies, "NetworkPolicy": &f.networkPolicies,
 		"HTTPRoute": &f.routing, "VirtualService": &f.routing, "PeerAuthentication": &f.routing,
 	}
@@ -108,7 +108,7 @@ func (o *kubeObject) namespace() string {
 	return o.Metadata.Namespace
 }
 
-func (f *NamespaceSnapshot) namespaceName() string { return f.Namespace.Metadata.Name }
+func (f *Snapshot) namespaceName() string { return f.Namespace.Metadata.Name }
 
 // A waypointRef identifies a waypoint by namespace and name. The zero value
 // means no waypoint.
@@ -129,23 +129,23 @@ func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypoint
 	return p, named
 }
 
-// effectiveWaypointOfObject returns the waypoint of a Service or pod: the one
-// that its own label names, or else that of the namespace.
-func (f *NamespaceSnapshot) effectiveWaypointOfObject(o *kubeObject) waypointRef {
+// effectiveWaypoint returns the waypoint of a Service or pod: the one that its
+// own label names, or else that of the namespace.
+func (f *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
 	namespace, name := mesh.Waypoint(f.namespaceName(), o.Metadata.Labels, f.Namespace.Metadata.Labels)
 	return waypointRef{namespace, name}
 }
 
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
-func (f *NamespaceSnapshot) namespaceWaypoint() waypointRef {
+func (f *Snapshot) namespaceWaypoint() waypointRef {
 	p, _ := waypointFromLabels(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
 	return p
 }
 
 // findGateway returns the namespace's Gateway with the given name, or nil if it
 // does not exist.
-func (f *NamespaceSnapshot) findGateway(name string) *kubeObject {
+func (f *Snapshot) findGateway(name string) *kubeObject {
 	for i := range f.gateways {
 		if f.gateways[i].Metadata.Name == name {
 			return &f.gateways[i]
@@ -155,7 +155,7 @@ func (f *NamespaceSnapshot) findGateway(name string) *kubeObject {
 }
 
 // waypointNames returns the names of the namespace's waypoint Gateways.
-func (f *NamespaceSnapshot) waypointNames() (names []string) {
+func (f *Snapshot) waypointNames() (names []string) {
 	for i := range f.gateways {
 		if f.gateways[i].Spec.GatewayClassName == waypointClass {
 			names = append(names, f.gateways[i].Metadata.Name)
@@ -166,7 +166,7 @@ func (f *NamespaceSnapshot) waypointNames() (names []string) {
 
 // serviceAccounts returns the sorted service accounts of the namespace's pods,
 // excluding gateway pods.
-func (f *NamespaceSnapshot) serviceAccounts() []string {
+func (f *Snapshot) serviceAccounts() []string {
 	all := map[string]bool{}
 	for i := range f.Pods {
 		if p := &f.Pods[i]; p.Metadata.Labels[gatewayNameLabel] == "" {

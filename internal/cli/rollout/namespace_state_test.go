@@ -90,7 +90,7 @@ func TestReadNamespace(t *testing.T) {
 // whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
 	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
+	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
 		t.Fatalf("Apply() = %d steps, %v, want at least 5", len(steps), err)
 	}

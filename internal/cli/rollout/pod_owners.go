@@ -20,11 +20,11 @@ var podTemplatePaths = [][]string{
 	{"spec", "podMetadata"}, // Prometheus operator
 }
 
-// stepsToSetPodWaypointLabel returns the kubectl steps that make the given pods
-// use waypoint. The steps set the istio.io/use-waypoint label in the pod
-// template of each pod's owner, such as a Deployment. If waypoint is empty,
-// they remove the label or restore its previous value.
-func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(
+// podLabelSteps returns the kubectl steps that make the given pods use
+// waypoint. The steps set the istio.io/use-waypoint label in the pod template
+// of each pod's owner, such as a Deployment. If waypoint is empty, they remove
+// the label or restore its previous value.
+func (f *Snapshot) podLabelSteps(
 	pods []*kubeObject, waypoint string,
 ) (steps []KubectlStep, notes []string, err error) {
 	stepOf := map[string]int{} // by owner
@@ -70,7 +70,7 @@ func (f *NamespaceSnapshot) stepsToSetPodWaypointLabel(
 
 // detachPods returns the steps that move pods off the waypoint w, and the steps
 // that wait until they have been replaced. An empty account selects all pods.
-func (f *NamespaceSnapshot) detachPods(
+func (f *Snapshot) detachPods(
 	w waypointRef, account string, timeout time.Duration,
 ) (steps, waits []KubectlStep, notes []string, err error) {
 	var pods []*kubeObject
@@ -104,7 +104,7 @@ func (f *NamespaceSnapshot) detachPods(
 			},
 		})
 	}
-	if steps, notes, err = f.stepsToSetPodWaypointLabel(pods, ""); len(steps) > 0 {
+	if steps, notes, err = f.podLabelSteps(pods, ""); len(steps) > 0 {
 		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
 	}
 	return steps, waits, notes, err
@@ -112,7 +112,7 @@ func (f *NamespaceSnapshot) detachPods(
 
 // podsToMove returns the pods of the service account that lack a label for the
 // waypoint w.
-func (f *NamespaceSnapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
+func (f *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
 	for i := range f.Pods {
 		p := &f.Pods[i]
 		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
@@ -125,15 +125,15 @@ func (f *NamespaceSnapshot) podsToMove(w waypointRef, account string) (pods []*k
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At
 // 0%, they move the service account's pods off that waypoint instead.
-func (f *NamespaceSnapshot) movePods(
+func (f *Snapshot) movePods(
 	pods []*kubeObject, o *DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficPercent == 0 {
 		steps, waits, notes, err := f.detachPods(waypointRef{f.namespaceName(), o.WaypointName},
-			o.WorkloadServiceAccount, f.PodWaitTimeout)
+			o.ServiceAccount, f.PodWaitTimeout)
 		return append(steps, waits...), notes, err
 	}
-	if steps, notes, err = f.stepsToSetPodWaypointLabel(pods, o.WaypointName); len(steps) > 0 {
+	if steps, notes, err = f.podLabelSteps(pods, o.WaypointName); len(steps) > 0 {
 		notes = append(notes, "the pods will restart because the label is added to their pod templates")
 	}
 	return steps, notes, err
@@ -150,7 +150,7 @@ func nestJSONUnderPath(path []string, value jsonObject) jsonObject {
 // path to the pod metadata within it. That object is the outermost owner, or
 // the pod itself if it has no owner. A change to an inner owner would be
 // reverted by its controller.
-func (f *NamespaceSnapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
+func (f *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
 		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool {

@@ -48,7 +48,7 @@ const maxConcurrentReads = 8
 // the namespaces with which it shares waypoints. It returns an error only if
 // the namespace does not exist or its pods cannot be read. Anything else that
 // is missing is recorded, so that each command can decide whether it matters.
-func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Options) (*NamespaceSnapshot, error) {
+func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Options) (*Snapshot, error) {
 	var istio *installation.Istio
 	var discovery sync.WaitGroup
 	discovery.Go(func() { istio = installation.Discover(ctx, k, o) })
@@ -66,8 +66,8 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Option
 	return f, ctx.Err()
 }
 
-func readNamespace(ctx context.Context, k kubectl.Command, name string) *NamespaceSnapshot {
-	f := &NamespaceSnapshot{getObject: func(kind, object string) (*kubeObject, error) {
+func readNamespace(ctx context.Context, k kubectl.Command, name string) *Snapshot {
+	f := &Snapshot{getObject: func(kind, object string) (*kubeObject, error) {
 		var o kubeObject
 		return &o, k.Get(ctx, &o, kind, object, "-n", name)
 	}}
@@ -85,7 +85,7 @@ func readNamespace(ctx context.Context, k kubectl.Command, name string) *Namespa
 }
 
 // readRelatedNamespaces fills in f.others and f.users.
-func (f *NamespaceSnapshot) readRelatedNamespaces(ctx context.Context, k kubectl.Command) {
+func (f *Snapshot) readRelatedNamespaces(ctx context.Context, k kubectl.Command) {
 	related := map[string]bool{}
 	// A reference from another namespace must name this one.
 	for _, label := range []string{waypointNamespaceLabel, canaryNamespaceLabel} {
@@ -101,15 +101,15 @@ func (f *NamespaceSnapshot) readRelatedNamespaces(ctx context.Context, k kubectl
 	}
 	delete(related, f.namespaceName())
 	f.users = slices.Sorted(maps.Keys(related))
-	for _, o := range slices.Concat(f.Services, f.serviceAndWorkloadEntries, f.Pods) {
+	for _, o := range slices.Concat(f.Services, f.entries, f.Pods) {
 		canary, _ := declaredCanary(&o, &f.Namespace)
-		related[canary.namespace], related[f.effectiveWaypointOfObject(&o).namespace] = true, true
+		related[canary.namespace], related[f.effectiveWaypoint(&o).namespace] = true, true
 	}
 	related[f.namespaceWaypoint().namespace] = true
 	delete(related, "")
 	delete(related, f.namespaceName())
 	names := slices.Sorted(maps.Keys(related))
-	f.others = make([]*NamespaceSnapshot, len(names))
+	f.others = make([]*Snapshot, len(names))
 	forEach(len(names), func(i int) { f.others[i] = readNamespace(ctx, k, names[i]) })
 	if root := f.istio.RootNamespace; f.in(root) == nil {
 		var unread map[string]error

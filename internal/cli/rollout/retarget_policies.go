@@ -12,12 +12,12 @@ import (
 //
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.
-func (f *NamespaceSnapshot) retargetPolicies(
+func (f *Snapshot) retargetPolicies(
 	newWaypoint waypointRef, objects []*kubeObject,
 ) (steps []KubectlStep, notes []string, err error) {
 	var oldWaypoints []string
 	for _, moved := range objects {
-		old := f.effectiveWaypointOfObject(moved)
+		old := f.effectiveWaypoint(moved)
 		switch {
 		case old == waypointRef{} || old == newWaypoint:
 		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
@@ -67,7 +67,7 @@ const maxTargetRefs = 16
 // checkNetworkPolicies returns an error if a NetworkPolicy selects the pods of
 // one of oldWaypoints but none selects those of the new waypoint. The policy is
 // not copied, because only its author knows which clients it must admit.
-func (f *NamespaceSnapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
+func (f *Snapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
 		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
 			// A policy that selects every pod is not meant for the waypoint.
@@ -87,7 +87,7 @@ func (f *NamespaceSnapshot) checkNetworkPolicies(oldWaypoints []string, waypoint
 
 // unusedExtensionNotes returns a note for each extension of the named Gateway,
 // which will stop applying to the traffic of what. f may be nil.
-func (f *NamespaceSnapshot) unusedExtensionNotes(gateway, what string) (notes []string) {
+func (f *Snapshot) unusedExtensionNotes(gateway, what string) (notes []string) {
 	if f == nil {
 		return nil
 	}

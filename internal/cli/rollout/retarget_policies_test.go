@@ -28,7 +28,7 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
 	f := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
-	o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
+	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(f, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
@@ -49,16 +49,16 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 // not moved if a resource that applies to its current waypoint cannot be
 // applied to the new one.
 func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
-	for want, change := range map[string]func(*NamespaceSnapshot){
-		"waypoint in namespace infra": func(f *NamespaceSnapshot) {
+	for want, change := range map[string]func(*Snapshot){
+		"waypoint in namespace infra": func(f *Snapshot) {
 			f.Services[0].Metadata.Labels = map[string]string{useWaypointLabel: "a", waypointNamespaceLabel: "infra"}
 		},
-		"Istio's maximum of 16 targetRefs": func(f *NamespaceSnapshot) {
+		"Istio's maximum of 16 targetRefs": func(f *Snapshot) {
 			f.extensionResources = parseState(t,
 				`{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+
 					gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensionResources
 		},
-		"NetworkPolicy web restricts access": func(f *NamespaceSnapshot) {
+		"NetworkPolicy web restricts access": func(f *Snapshot) {
 			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},
@@ -67,7 +67,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 			`{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
-			o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
+			o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
 			if steps, _, err := Apply(f, o); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("apply: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
@@ -78,7 +78,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 	}
 	f := shopNamespaceState(t, "waypoint",
 		`{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
-	if _, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
+	if _, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}); err != nil {
 		t.Error(err)
 	}
 }
@@ -86,7 +86,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	f := shopNamespaceState(t, "")
 	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
-	steps, _, err := Apply(f, DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("commands = %v\n%s\nwant a patch that records the previous waypoint", err, got)

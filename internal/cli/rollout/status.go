@@ -89,7 +89,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	w, err := readWaypointWorkload(ctx, k, here)
 	if kubectl.IsForbidden(err) && here.namespace == namespace {
 		r.addNotChecked("replicas", "the waypoint's Deployment", err)
-		w, err = decodeWaypointDeploymentAndPods(slices.DeleteFunc(slices.Clone(f.Pods), func(p kubeObject) bool {
+		w, err = decodeWorkload(slices.DeleteFunc(slices.Clone(f.Pods), func(p kubeObject) bool {
 			return p.Metadata.Labels[gatewayNameLabel] != here.name
 		}))
 	}
@@ -118,7 +118,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 
 // chooseWaypoint returns the waypoint that name, which may be empty, stands for.
 // That is a waypoint of another namespace if f uses one and has no match.
-func (f *NamespaceSnapshot) chooseWaypoint(name string) waypointRef {
+func (f *Snapshot) chooseWaypoint(name string) waypointRef {
 	names := f.waypointNames()
 	if f.unread[gatewayKind] != nil {
 		for i := range f.Pods {
@@ -128,8 +128,8 @@ func (f *NamespaceSnapshot) chooseWaypoint(name string) waypointRef {
 		}
 	}
 	if !slices.Contains(names, name) && (name != "" || len(names) == 0) {
-		for _, o := range slices.Concat([]kubeObject{f.Namespace}, f.Services, f.serviceAndWorkloadEntries, f.Pods) {
-			if w := f.effectiveWaypointOfObject(&o); w.name != "" && w.namespace != f.namespaceName() &&
+		for _, o := range slices.Concat([]kubeObject{f.Namespace}, f.Services, f.entries, f.Pods) {
+			if w := f.effectiveWaypoint(&o); w.name != "" && w.namespace != f.namespaceName() &&
 				(name == "" || name == w.name) {
 				return w
 			}
@@ -139,16 +139,16 @@ func (f *NamespaceSnapshot) chooseWaypoint(name string) waypointRef {
 }
 
 // scope returns the namespaces whose labels and policies the report covers.
-func (r *StatusReport) scope(f *NamespaceSnapshot) []*NamespaceSnapshot {
+func (r *StatusReport) scope(f *Snapshot) []*Snapshot {
 	if r.Namespace != f.namespaceName() {
-		return []*NamespaceSnapshot{f}
+		return []*Snapshot{f}
 	}
 	// Leave out the namespaces that use only other waypoints of this one.
-	return slices.DeleteFunc(f.withUsers(), func(n *NamespaceSnapshot) bool {
+	return slices.DeleteFunc(f.withUsers(), func(n *Snapshot) bool {
 		return n != f && !slices.ContainsFunc(
-			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.serviceAndWorkloadEntries, n.Pods),
+			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods),
 			func(o kubeObject) bool {
-				w := n.effectiveWaypointOfObject(&o)
+				w := n.effectiveWaypoint(&o)
 				canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
 				_, missing := f.gateway(w)
 				return missing || w == r.waypoint() || canary == r.waypoint()
@@ -157,7 +157,7 @@ func (r *StatusReport) scope(f *NamespaceSnapshot) []*NamespaceSnapshot {
 }
 
 // checkGateway reports whether the Gateway may exist and be a waypoint.
-func (r *StatusReport) checkGateway(f *NamespaceSnapshot) bool {
+func (r *StatusReport) checkGateway(f *Snapshot) bool {
 	switch g, missing := f.gateway(r.waypoint()); {
 	case g == nil && !missing:
 		r.addNotChecked("gateway", "Gateway "+r.waypoint().String(),
@@ -198,7 +198,7 @@ func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, h
 
 // checkWaypointPods adds checks of the number, the state and the container
 // images of the waypoint's pods to the report. The Gateway g may be nil.
-func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAndPods) {
+func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: no Deployment was found for the Gateway."
 	if d != nil {
@@ -241,14 +241,14 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointDeploymentAnd
 
 // checkRequestedImage checks that the ready pods run the image that the Gateway
 // and the Deployment specify.
-func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointDeploymentAndPods) {
+func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
-	case g.isManuallyDeployedGateway() && annotated != "" && annotated != image:
+	case g.isManualGateway() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case !g.isManuallyDeployedGateway() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+	case !g.isManualGateway() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
 		hint := "If this persists, check istiod's log."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."

@@ -21,7 +21,7 @@ func gatewayPolicy(name, spec string, gateways ...string) string {
 
 // twoWaypoints returns a namespace that uses "waypoint" and also has "second".
 // Its only Service is cart. edits holds pairs of old and new text.
-func twoWaypoints(t *testing.T, policies []string, edits ...string) *NamespaceSnapshot {
+func twoWaypoints(t *testing.T, policies []string, edits ...string) *Snapshot {
 	t.Helper()
 	text := `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint","ns":""}}}
 {"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop","labels":{"svc":""}},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}}
@@ -139,7 +139,7 @@ func TestCanaryMayRestoreEnforcement(t *testing.T) {
 	} {
 		f := twoWaypoints(t, []string{c.policy}, `"svc":""`, half)
 		steps, _, err := PlanCanaryTrafficShift(f,
-			DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second", TrafficPercent: c.percent})
+			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: c.percent})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func TestRetargetingMustNotAffectOtherServices(t *testing.T) {
 		`"istio.io/use-waypoint":"second"}},"spec":{"ports":[{"name":"http","port":80}]}}`
 	f := twoWaypoints(t, []string{web, gatewayPolicy("a", onlyGET, "waypoint")})
 	steps, _, err := PlanCanaryTrafficShift(f,
-		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
 	const want = "would also apply to Service shop/web"
 	if e := f.Effects(nil, "second", steps); err != nil || !strings.Contains(fmt.Sprint(e.Fixes), want) {
 		t.Errorf("canary 100%%: got %+v and error %v, want the fix %q", e, err, want)
@@ -163,7 +163,7 @@ func TestRetargetingMustNotAffectOtherServices(t *testing.T) {
 
 func TestRollbackOfInheritedCanaryIsRejected(t *testing.T) {
 	_, _, err := PlanCanaryTrafficShift(twoWaypoints(t, nil, `"ns":""`, half),
-		DedicatedWaypointOptions{WorkloadServiceAccount: "cart", WaypointName: "second"})
+		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second"})
 	if want := "inherits its canary"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("canary 0%%: got error %v, want %q", err, want)
 	}

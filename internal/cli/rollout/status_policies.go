@@ -95,7 +95,7 @@ func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult 
 
 // checkPolicies checks every policy and extension in the report's scope: that
 // its targets exist and have a waypoint, and that the replicas have loaded it.
-func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatus) {
+func (r *StatusReport) checkPolicies(f *Snapshot, proxies []*proxyStatus) {
 	if f.meshWideErr != nil {
 		r.addNotChecked("policy", "mesh-wide policies", f.meshWideErr)
 	}
@@ -124,7 +124,7 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 		return slices.ContainsFunc(c.enforcement(&p.Policy).By, c.isHere)
 	})
 	all := slices.Clone(f.meshWide)
-	for _, n := range append([]*NamespaceSnapshot{f}, f.others...) {
+	for _, n := range append([]*Snapshot{f}, f.others...) {
 		all = slices.Concat(all, n.policies, n.extensionResources)
 	}
 	for i := range all {
@@ -141,7 +141,7 @@ func (r *StatusReport) checkPolicies(f *NamespaceSnapshot, proxies []*proxyStatu
 
 // enforcements returns a function that finds the enforcers of a policy in set.
 // It assumes that the Gateways of unreadable namespaces exist.
-func (f *NamespaceSnapshot) enforcements(set *manifest.Set) func(*istio.Policy) istio.Enforcement {
+func (f *Snapshot) enforcements(set *manifest.Set) func(*istio.Policy) istio.Enforcement {
 	model := set.Mesh
 	model.Gateways = slices.Clone(model.Gateways)
 	for _, s := range model.Services {
@@ -173,8 +173,8 @@ func (r *StatusReport) withPolicies(proxies []*proxyStatus) (out []*proxyStatus)
 // A policyChecker compares the policies with the model and the replicas.
 type policyChecker struct {
 	report  *StatusReport
-	cluster *NamespaceSnapshot
-	scope   []*NamespaceSnapshot
+	cluster *Snapshot
+	scope   []*Snapshot
 	objects objectSet
 	proxies []*proxyStatus
 	// A Service that splits its traffic has the report's waypoint in set, and
@@ -353,10 +353,10 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 				c.report.addNotChecked("policy", "whether the pods of "+d.String()+" admit the waypoint", err)
 				break
 			}
-			for _, p := range slices.Concat(results.ProxyResultsForEachPath...) {
-				if p.Enforcer == istio.ByZtunnel && p.PrecedingWaypointIdentity != "" &&
+			for _, p := range slices.Concat(results.Results...) {
+				if p.Enforcer == istio.ByZtunnel && p.WaypointIdentity != "" &&
 					p.Decision() == proxypath.Deny {
-					identity = p.PrecedingWaypointIdentity
+					identity = p.WaypointIdentity
 					addOnce(&closed, "%d", port.Number)
 				}
 			}

@@ -26,9 +26,9 @@ type proxyStatus struct {
 	ready        bool
 	err          error
 	version      string
-	istioVersion string                     // that the proxy reports to istiod
-	topSnapshot  *admin.TopEndpointResponse // nil if the proxy is Envoy
-	certExpiry   time.Time                  // zero if there is no certificate
+	istioVersion string             // that the proxy reports to istiod
+	topSnapshot  *admin.TopResponse // nil if the proxy is Envoy
+	certExpiry   time.Time          // zero if there is no certificate
 	requestCount float64
 	drain        time.Duration // how long it keeps serving after SIGTERM
 
@@ -121,7 +121,7 @@ func (p *proxyStatus) readAdminEndpoints(get func(path string) ([]byte, error)) 
 		p.version = parts[1]
 	}
 	if strings.HasPrefix(parts[len(parts)-1], "go") {
-		p.topSnapshot = &admin.TopEndpointResponse{}
+		p.topSnapshot = &admin.TopResponse{}
 		if err := decode("top", p.topSnapshot); err != nil {
 			return err
 		}
@@ -268,12 +268,12 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 // checkProxyReportedProblems adds a check for each problem that the replica p
 // reports about itself.
 func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
-	if !slices.ContainsFunc(p.topSnapshot.OngoingProxyProblems, func(problem problems.Problem) bool {
+	if !slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
 	}) {
 		r.addPassedCheck("configuration", "pod "+p.pod+" has rejected no configuration")
 	}
-	for _, problem := range p.topSnapshot.OngoingProxyProblems {
+	for _, problem := range p.topSnapshot.Problems {
 		name, result, text := "proxy", Failed, problem.Reason
 		switch problem.Kind {
 		case problems.IstiodUnreachable:

@@ -62,7 +62,7 @@ func TestStatusDetectsTrafficBypassingWaypoint(t *testing.T) {
 func TestStatusDetectsWrongImage(t *testing.T) {
 	for _, c := range []struct {
 		name, annotation string
-		workload         *waypointDeploymentAndPods
+		workload         *waypointWorkload
 		want             string
 	}{
 		{"healthy", "a/new", newTestWorkload(t, "a/new", "a/new", readyStatus), ""},
@@ -72,7 +72,7 @@ func TestStatusDetectsWrongImage(t *testing.T) {
 			newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", imagePullBackOffStatus),
 			"pod=failed image=failed",
 		},
-		{"no Deployment", "a/new", &waypointDeploymentAndPods{}, "replicas=failed"},
+		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},
 	} {
 		r, gateway := &StatusReport{}, &kubeObject{}
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}

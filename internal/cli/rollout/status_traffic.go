@@ -24,7 +24,7 @@ const (
 
 // checkTrafficUsesWaypoint checks every waypoint label in the report's scope,
 // and returns the pods behind the waypoint.
-func (r *StatusReport) checkTrafficUsesWaypoint(f *NamespaceSnapshot) (backends []*kubeObject) {
+func (r *StatusReport) checkTrafficUsesWaypoint(f *Snapshot) (backends []*kubeObject) {
 	g, _ := f.gateway(r.waypoint())
 	used, labeled, unknown := false, false, false
 	for _, n := range r.scope(f) {
@@ -64,14 +64,14 @@ func (r *StatusReport) describe(o *kubeObject) string {
 // checkLabels checks the labels in the namespace n. It returns the pods behind
 // the waypoint, and whether anything is meant to use it. The waypoint's Gateway
 // g is nil if it could not be read.
-func (r *StatusReport) checkLabels(f, n *NamespaceSnapshot, g *kubeObject) (backends []*kubeObject, used bool) {
+func (r *StatusReport) checkLabels(f, n *Snapshot, g *kubeObject) (backends []*kubeObject, used bool) {
 	here := r.waypoint()
 	r.checkLabelTargets(f, n)
 	takesPods := g != nil && g.takes("workload")
 	var services []*kubeObject
-	for _, o := range slices.Concat(n.Services, n.serviceAndWorkloadEntries) {
+	for _, o := range slices.Concat(n.Services, n.entries) {
 		_, labeled := waypointFromLabels(&o, useWaypointLabel, waypointNamespaceLabel)
-		w := n.effectiveWaypointOfObject(&o)
+		w := n.effectiveWaypoint(&o)
 		switch {
 		case o.Kind == "WorkloadEntry":
 			if w == here && takesPods {
@@ -102,11 +102,11 @@ func (r *StatusReport) checkLabels(f, n *NamespaceSnapshot, g *kubeObject) (back
 		}
 		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
 		accepted := takesPods && g.allows(&n.Namespace)
-		if g != nil && !accepted && (own == here || takesPods && n.effectiveWaypointOfObject(p) == here) {
+		if g != nil && !accepted && (own == here || takesPods && n.effectiveWaypoint(p) == here) {
 			ignored = append(ignored, p.Metadata.Name)
 		}
 		switch {
-		case n.effectiveWaypointOfObject(p) == here && accepted:
+		case n.effectiveWaypoint(p) == here && accepted:
 			backends, direct = append(backends, p), direct+1
 		case slices.ContainsFunc(services, func(s *kubeObject) bool { return s.selectsPod(p) }):
 			backends = append(backends, p)
@@ -130,7 +130,7 @@ func (r *StatusReport) checkLabels(f, n *NamespaceSnapshot, g *kubeObject) (back
 // addBypass reports that requests to the Service s of namespace n bypass the
 // waypoint in spite of its label. That is a failure if it evades a policy of
 // the waypoint and no other Service leads to the same pods through it.
-func (r *StatusReport) addBypass(f, n *NamespaceSnapshot, s *kubeObject, reason, hint string) {
+func (r *StatusReport) addBypass(f, n *Snapshot, s *kubeObject, reason, hint string) {
 	result := Warning
 	guarded := slices.ContainsFunc(f.in(r.Namespace).policies, func(p kubeObject) bool {
 		return p.targetsGateway(r.Gateway) && !p.isDryRun()
@@ -146,9 +146,9 @@ func (r *StatusReport) addBypass(f, n *NamespaceSnapshot, s *kubeObject, reason,
 
 // checkLabelTargets reports the labels in the namespace n that name something
 // other than a waypoint. Istio then sends the traffic straight to the pods.
-func (r *StatusReport) checkLabelTargets(f, n *NamespaceSnapshot) {
+func (r *StatusReport) checkLabelTargets(f, n *Snapshot) {
 	reported := map[string]bool{}
-	for _, o := range slices.Concat([]kubeObject{n.Namespace}, n.Services, n.serviceAndWorkloadEntries, n.Pods) {
+	for _, o := range slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods) {
 		for _, label := range [][2]string{
 			{useWaypointLabel, waypointNamespaceLabel}, {canaryLabel, canaryNamespaceLabel},
 		} {
@@ -221,13 +221,13 @@ func (r *StatusReport) checkZtunnel(ctx context.Context, k kubectl.Command, pods
 //
 // It returns false, and adds no check, if o is not labeled to use that waypoint
 // as either its primary or its canary. n is the namespace of o.
-func (r *StatusReport) checkWaypointBinding(f, n *NamespaceSnapshot, o *kubeObject) bool {
+func (r *StatusReport) checkWaypointBinding(f, n *Snapshot, o *kubeObject) bool {
 	here, name := r.waypoint(), r.describe(o)
 	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +
 		" label and allowedRoutes."
 	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
-	if primary := n.effectiveWaypointOfObject(o); primary != here {
+	if primary := n.effectiveWaypoint(o); primary != here {
 		canary, weight := declaredCanary(o, &n.Namespace)
 		if _, own := o.Metadata.Labels[canaryLabel]; canary != here || !own && primary == (waypointRef{}) {
 			return false
@@ -257,7 +257,7 @@ func (r *StatusReport) checkWaypointBinding(f, n *NamespaceSnapshot, o *kubeObje
 // isInAmbientMesh reports whether ztunnel handles the traffic of pod p. It
 // checks the labels as well as the annotation, because the annotation is not
 // removed if istio-cni is not running.
-func (f *NamespaceSnapshot) isInAmbientMesh(p *kubeObject) bool {
+func (f *Snapshot) isInAmbientMesh(p *kubeObject) bool {
 	return mesh.IsAmbient(p.Metadata.Labels, f.Namespace.Metadata.Labels) &&
 		p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
@@ -265,7 +265,7 @@ func (f *NamespaceSnapshot) isInAmbientMesh(p *kubeObject) bool {
 // checkAmbientEnrollment checks that the pods behind the waypoint, and the
 // namespace's other pods, are in the ambient mesh. Only ztunnel sends traffic
 // to a waypoint.
-func (r *StatusReport) checkAmbientEnrollment(f *NamespaceSnapshot, backends, clients []*kubeObject) {
+func (r *StatusReport) checkAmbientEnrollment(f *Snapshot, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
 		hint = "Enroll the namespace: kubectl label namespace " + f.namespaceName() + " --overwrite " +

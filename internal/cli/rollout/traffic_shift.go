@@ -5,15 +5,14 @@ import (
 	"strconv"
 )
 
-// planStepsToShiftServiceTraffic returns the kubectl steps that route percent
-// of the connections to the Service s through newWaypoint. The other
-// connections use the Service's previous waypoint. The steps work whatever the
-// current percentage is.
+// shiftSteps returns the kubectl steps that route percent of the connections to
+// the Service s through newWaypoint. The other connections use the Service's
+// previous waypoint. The steps work whatever the current percentage is.
 //
 // The first list of steps checks that the previous waypoint exists and changes
 // the Service's labels. The second list must run afterward. It waits for istiod
 // to apply the change, and removes annotations that are no longer needed.
-func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
+func (f *Snapshot) shiftSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []KubectlStep, err error) {
 	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
@@ -67,11 +66,11 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 	}
 	if len(labels) > 0 {
 		if rest != (waypointRef{}) && percent < 100 {
-			steps = append([]KubectlStep{newWaitForGatewayProgrammedStep(rest)}, steps...)
+			steps = append([]KubectlStep{waitProgrammedStep(rest)}, steps...)
 		}
 		steps = append(steps, newSetLabelsStep(s, labels))
 	}
-	after = f.planStepsToWaitForTrafficShift(s, newWaypoint, rest, percent)
+	after = f.shiftWaitSteps(s, newWaypoint, rest, percent)
 	if shared && canary == newWaypoint && percent%100 == 0 {
 		after = append(after, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: nil}))
 	}
@@ -81,22 +80,20 @@ func (f *NamespaceSnapshot) planStepsToShiftServiceTraffic(
 	return steps, after, nil
 }
 
-// planStepsToWaitForTrafficShift returns the steps that wait until istiod
-// reports that Service s is bound to the intended waypoints.
-func (f *NamespaceSnapshot) planStepsToWaitForTrafficShift(
-	s *kubeObject, newWaypoint, rest waypointRef, percent int,
-) []KubectlStep {
+// shiftWaitSteps returns the steps that wait until istiod reports that Service
+// s is bound to the intended waypoints.
+func (f *Snapshot) shiftWaitSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []KubectlStep {
 	switch {
 	case percent == 100:
-		return []KubectlStep{newWaitForWaypointBindingStep(s, newWaypoint, false)}
+		return []KubectlStep{waitBindingStep(s, newWaypoint, false)}
 	case rest == (waypointRef{}):
-		return []KubectlStep{newWaitForWaypointBindingStep(s, newWaypoint, true)}
+		return []KubectlStep{waitBindingStep(s, newWaypoint, true)}
 	case percent == 0:
-		return []KubectlStep{newWaitForWaypointBindingStep(s, rest, false)}
+		return []KubectlStep{waitBindingStep(s, rest, false)}
 	}
-	canaryAccepted := newWaitForWaypointBindingStep(s, rest, false)
+	canaryAccepted := waitBindingStep(s, rest, false)
 	canaryAccepted.RepeatUntil = &ExpectedKubectlOutput{Substring: canaryRejectedMessage, MustNotContain: true}
-	return []KubectlStep{newWaitForWaypointBindingStep(s, rest, false), canaryAccepted}
+	return []KubectlStep{waitBindingStep(s, rest, false), canaryAccepted}
 }
 
 // canaryRejectedMessage appears in a Service's status if istiod rejects its
@@ -108,8 +105,8 @@ const canaryRejectedMessage = "Canary waypoint not attached"
 // have not been moved yet. If the Service has already been moved completely,
 // the result is the waypoint that it used before. The result is the zero value
 // if the Service had no waypoint.
-func (f *NamespaceSnapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
-	now := f.effectiveWaypointOfObject(s)
+func (f *Snapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
+	now := f.effectiveWaypoint(s)
 	if now != rolledOut {
 		return now
 	}

@@ -40,14 +40,14 @@ var waypointCauses = []failures.Cause{
 
 // A sample is the traffic of one replica between two of its snapshots.
 type sample struct {
-	first, last admin.TopEndpointResponse
+	first, last admin.TopResponse
 	// requests includes TCP connections, which the snapshots lack.
 	requests float64
 }
 
 func takeSample(ctx context.Context, get func(string) ([]byte, error), d time.Duration) (*sample, error) {
 	s := &sample{}
-	for i, top := range []*admin.TopEndpointResponse{&s.first, &s.last} {
+	for i, top := range []*admin.TopResponse{&s.first, &s.last} {
 		if err := sleep(ctx, time.Duration(i)*d); err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 // Run then watches that traffic for the duration watch and returns what it saw.
 // If requests fail because of the move, Run restores the labels and returns an
 // error.
-func (f *NamespaceSnapshot) Run(
+func (f *Snapshot) Run(
 	ctx context.Context, k kubectl.Command, waypoint string, steps []KubectlStep, watch time.Duration,
 	out, log io.Writer,
 ) (verdict string, err error) {
@@ -143,7 +143,7 @@ type move struct {
 }
 
 // findMove returns the traffic that steps add to the waypoint w.
-func (f *NamespaceSnapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
+func (f *Snapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
 	before, after := f.objects(), f.objects()
 	for i := range steps {
 		after.apply(&steps[i])

@@ -24,9 +24,9 @@ const propagationDelay = 2 * time.Second
 // is configured for the Service but receives no traffic. Istio versions before
 // 1.31 lack the feature, so the steps have no effect there.
 type waypointCutoverPlan struct {
-	stepsToConfigureTargetWaypoint []KubectlStep // configure the waypoint that gains traffic
+	setupSteps []KubectlStep // configure the waypoint that gains traffic
 	// Move the traffic while both waypoints are configured.
-	trafficShiftCommands []KubectlStep
+	shiftCommands []KubectlStep
 }
 
 // addStepsForService adds to h the steps that safely shift percent of the
@@ -34,7 +34,7 @@ type waypointCutoverPlan struct {
 // labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
 func (h *waypointCutoverPlan) addStepsForService(
-	f *NamespaceSnapshot, s *kubeObject, newWaypoint waypointRef, percent int,
+	f *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
@@ -51,15 +51,15 @@ func (h *waypointCutoverPlan) addStepsForService(
 		return nil, err
 	}
 	record := func(phase *[]KubectlStep, step KubectlStep) {
-		*phase, state = append(*phase, step), mergePatch(state, step.equivalentMergePatch.mergePatch)
+		*phase, state = append(*phase, step), mergePatch(state, step.patch.mergePatch)
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.stepsToConfigureTargetWaypoint, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&h.stepsToConfigureTargetWaypoint, newSetLabelsStep(s, labels))
+		record(&h.setupSteps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.setupSteps, newSetLabelsStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -67,7 +67,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&h.trafficShiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&h.shiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
@@ -77,7 +77,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
-			record(&h.trafficShiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&h.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
@@ -93,7 +93,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
 func (h *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{h.stepsToConfigureTargetWaypoint, h.trafficShiftCommands} {
+	for _, phase := range [][]KubectlStep{h.setupSteps, h.shiftCommands} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []KubectlStep{newSleepStep(propagationDelay)})
 		}

@@ -70,22 +70,22 @@ func (d *deployment) podCreationError() string {
 	return ""
 }
 
-// A waypointDeploymentAndPods is the Deployment and the pods of a waypoint.
-type waypointDeploymentAndPods struct {
+// A waypointWorkload is the Deployment and the pods of a waypoint.
+type waypointWorkload struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
 }
 
-func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointDeploymentAndPods, error) {
+func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointWorkload, error) {
 	var all objectList
 	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayNameLabel+"="+p.name); err != nil {
 		return nil, err
 	}
-	return decodeWaypointDeploymentAndPods(all.Items)
+	return decodeWorkload(all.Items)
 }
 
-func decodeWaypointDeploymentAndPods(objects []kubeObject) (*waypointDeploymentAndPods, error) {
-	w := &waypointDeploymentAndPods{}
+func decodeWorkload(objects []kubeObject) (*waypointWorkload, error) {
+	w := &waypointWorkload{}
 	for i := range objects {
 		var target any
 		if objects[i].Kind == "Deployment" {
@@ -103,7 +103,7 @@ func decodeWaypointDeploymentAndPods(objects []kubeObject) (*waypointDeploymentA
 	return w, nil
 }
 
-func (w *waypointDeploymentAndPods) readyPodCount() (n int) {
+func (w *waypointWorkload) readyPodCount() (n int) {
 	for i := range w.pods {
 		if w.pods[i].Ready() {
 			n++
@@ -119,16 +119,16 @@ type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
-	// oneReadyPodIsEnough is true for a waypoint that traffic returns to. One
-	// ready pod is then enough, so that an unfinished rollout of that waypoint
-	// does not block a rollback.
-	oneReadyPodIsEnough bool
-	timeout             time.Duration
+	// anyPod is true for a waypoint that traffic returns to. One ready pod is
+	// then enough, so that an unfinished rollout of that waypoint does not
+	// block a rollback.
+	anyPod  bool
+	timeout time.Duration
 }
 
-// newWaitForPodsWithImageStep returns a step that waits until all pods of the
-// waypoint p are ready and run image. A nil image accepts any image.
-func (f *NamespaceSnapshot) newWaitForPodsWithImageStep(p waypointRef, image *string) KubectlStep {
+// waitImageStep returns a step that waits until all pods of the waypoint p are
+// ready and run image. A nil image accepts any image.
+func (f *Snapshot) waitImageStep(p waypointRef, image *string) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args: []string{
@@ -140,14 +140,14 @@ func (f *NamespaceSnapshot) newWaitForPodsWithImageStep(p waypointRef, image *st
 
 // awaitFallbackWaypointStep returns a rollout step that waits until the
 // waypoint p, to which traffic is about to return, has at least one ready pod.
-func (f *NamespaceSnapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep {
+func (f *Snapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep {
 	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
 			"--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &waypointReadinessCheck{waypoint: p, oneReadyPodIsEnough: true, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: p, anyPod: true, timeout: timeout},
 	}
 }
 
@@ -181,10 +181,10 @@ type waypointReadinessStatus struct {
 
 // evaluatePods evaluates the condition against the waypoint's Deployment and
 // pods.
-func (r *waypointReadinessCheck) evaluatePods(w *waypointDeploymentAndPods) waypointReadinessStatus {
+func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.oneReadyPodIsEnough || d == nil && r.requiredImage == nil):
+	case ready > 0 && (r.anyPod || d == nil && r.requiredImage == nil):
 		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{
@@ -227,13 +227,13 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointDeploymentAndPods) wayp
 // readiness condition. It writes each change of their state to log. It returns
 // an error if the timeout expires or a pod keeps failing.
 func (r *waypointReadinessCheck) pollUntilMet(
-	ctx context.Context, readWorkload func(context.Context) (*waypointDeploymentAndPods, error), log io.Writer,
+	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := readWorkload(ctx)
 		// It may be in another team's namespace.
-		if r.oneReadyPodIsEnough && kubectl.IsForbidden(err) {
+		if r.anyPod && kubectl.IsForbidden(err) {
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {

@@ -22,7 +22,7 @@ const (
 
 // newTestWorkload returns a one-replica Deployment with the given image, and
 // its pods, which are given as pairs of image and status.
-func newTestWorkload(t *testing.T, image string, pods ...string) *waypointDeploymentAndPods {
+func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorkload {
 	t.Helper()
 	const template = `"metadata":{"name":"p","annotations":{"sidecar.istio.io/proxyImage":%[1]q}},
 		"spec":{"containers":[{"image":%[1]q}]}`
@@ -44,7 +44,7 @@ func newTestWorkload(t *testing.T, image string, pods ...string) *waypointDeploy
 	if err := json.Unmarshal([]byte(items), &objects); err != nil {
 		t.Fatal(err)
 	}
-	w, err := decodeWaypointDeploymentAndPods(objects)
+	w, err := decodeWorkload(objects)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,13 +54,13 @@ func newTestWorkload(t *testing.T, image string, pods ...string) *waypointDeploy
 func TestAwaitReadiness(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		workload *waypointDeploymentAndPods
+		workload *waypointWorkload
 		fallback bool
 		after    time.Duration
 		want     string
 	}{
 		{"ready", newTestWorkload(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
-		{"no Deployment", &waypointDeploymentAndPods{}, false, DefaultTimeout, "no Deployment"},
+		{"no Deployment", &waypointWorkload{}, false, DefaultTimeout, "no Deployment"},
 		{
 			"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout,
 			"still has image a/old",
@@ -92,11 +92,11 @@ func TestAwaitReadiness(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := waypointReadinessCheck{
-				requiredImage: new("a/new"), oneReadyPodIsEnough: c.fallback, timeout: DefaultTimeout,
+				requiredImage: new("a/new"), anyPod: c.fallback, timeout: DefaultTimeout,
 			}
 			start := time.Now()
 			err := r.pollUntilMet(t.Context(),
-				func(context.Context) (*waypointDeploymentAndPods, error) { return c.workload, nil }, io.Discard)
+				func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
 			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)
 			}
@@ -116,18 +116,18 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		{"apply", 10, "cart-waypoint"}, {"canary", 100, "cart-waypoint"}, {"canary", 50, "cart-waypoint waypoint"},
 		{"canary", 0, "waypoint"}, {"canary", 100, "cart-waypoint"}, {"delete", 0, "waypoint"},
 	} {
-		plan := map[string]func(*NamespaceSnapshot, DedicatedWaypointOptions) ([]KubectlStep, []string, error){
+		plan := map[string]func(*Snapshot, DedicatedWaypointOptions) ([]KubectlStep, []string, error){
 			"apply": Apply, "canary": PlanCanaryTrafficShift,
-			"delete": func(f *NamespaceSnapshot, _ DedicatedWaypointOptions) ([]KubectlStep, []string, error) {
+			"delete": func(f *Snapshot, _ DedicatedWaypointOptions) ([]KubectlStep, []string, error) {
 				return DeleteSteps(f, "cart-waypoint")
 			},
 		}[c.command]
 		steps, _, err := plan(f, DedicatedWaypointOptions{
-			WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
+			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
 		})
 		var awaited []string
 		for _, s := range steps {
-			if s.equivalentMergePatch != nil && s.equivalentMergePatch.kind == "Service" {
+			if s.patch != nil && s.patch.kind == "Service" {
 				break
 			}
 			if s.awaitedReadiness != nil {
@@ -158,7 +158,7 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 		{0, "waypoint 0% cart-waypoint | waypoint"},
 		{0, "waypoint"},
 	} {
-		o := DedicatedWaypointOptions{WorkloadServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
+		o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
 		steps, _, err := Apply(f, o)
 		if err != nil {
 			t.Fatal(err)

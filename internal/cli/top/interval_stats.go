@@ -38,7 +38,7 @@ type IntervalStats struct {
 	Problems       []problems.Problem `json:"problems,omitempty"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	// Replicas is set if the window merges the replicas of a waypoint.
-	Replicas *admin.ReplicaQuerySummary `json:"replicas,omitempty"`
+	Replicas *admin.ReplicaSummary `json:"replicas,omitempty"`
 }
 
 // RouteStats holds the traffic statistics of one route for one sampling
@@ -67,9 +67,9 @@ type RouteStats struct {
 // one sampling interval. [IntervalStats] lists denials first, starting with the
 // most frequent.
 type PolicyStats struct {
-	admin.PolicyDecisionCount         // Decisions is the total since startup
-	DecisionsInWindow         uint64  `json:"in_window"`
-	DecisionsPerSecond        float64 `json:"per_second"`
+	admin.DecisionCount         // Decisions is the total since startup
+	DecisionsInWindow   uint64  `json:"in_window"`
+	DecisionsPerSecond  float64 `json:"per_second"`
 }
 
 // FailureStats counts one kind of request failure during one sampling interval.
@@ -84,7 +84,7 @@ type FailureStats struct {
 // NewIntervalStats returns the traffic statistics for the interval between an
 // earlier and a later /top sample. A counter that was reset in between is
 // counted from zero.
-func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
+func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 	w := IntervalStats{
 		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
 		Routes:   []RouteStats{},
@@ -92,7 +92,7 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 	}
 	w.Replicas = to.QueriedReplicas
 	w.Denials = to.Denials
-	w.Problems = to.OngoingProxyProblems
+	w.Problems = to.Problems
 	w.NotReadyReason = to.NotReadyReason
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.CountingSince.Equal(to.CountingSince) {
@@ -127,7 +127,7 @@ func NewIntervalStats(from, to *admin.TopEndpointResponse) IntervalStats {
 	w.Failures = w.failureStats(from.FailureCounts, to.FailureCounts)
 	w.Retried = w.failureStats(from.Retried, to.Retried)
 	w.FailedOpen = w.failureStats(from.FailedOpen, to.FailedOpen)
-	w.ApplicationResponses = w.failureStats(from.ClientErrorsFromBackends, to.ClientErrorsFromBackends)
+	w.ApplicationResponses = w.failureStats(from.AppClientErrors, to.AppClientErrors)
 	return w
 }
 
@@ -155,17 +155,17 @@ func (w *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []Failur
 	return all
 }
 
-func (w *IntervalStats) computePolicyStats(from, to *admin.TopEndpointResponse) {
-	before := map[admin.PolicyDecisionCount]uint64{}
-	for _, p := range from.PolicyDecisionCounts {
+func (w *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
+	before := map[admin.DecisionCount]uint64{}
+	for _, p := range from.Decisions {
 		n := p.Decisions
 		p.Decisions = 0
 		before[p] = n
 	}
-	for _, p := range to.PolicyDecisionCounts {
+	for _, p := range to.Decisions {
 		k := p
 		k.Decisions = 0
-		x := PolicyStats{PolicyDecisionCount: p, DecisionsInWindow: p.Decisions}
+		x := PolicyStats{DecisionCount: p, DecisionsInWindow: p.Decisions}
 		if earlier := before[k]; earlier <= p.Decisions {
 			x.DecisionsInWindow -= earlier
 		}

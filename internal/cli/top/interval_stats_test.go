@@ -18,7 +18,7 @@ func TestIntervalStatsTable(t *testing.T) {
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
-	from := &admin.TopEndpointResponse{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
+	from := &admin.TopResponse{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
 		{
 			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
@@ -27,11 +27,11 @@ func TestIntervalStatsTable(t *testing.T) {
 			RouteKey: key("quiet.shop", "default"), Requests: 7,
 			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
 		},
-	}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
+	}, Decisions: []admin.DecisionCount{
 		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 57},
 		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 3},
 	}}
-	to := &admin.TopEndpointResponse{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
+	to := &admin.TopResponse{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
 		TakenAt: since.Add(10 * time.Second), CountingSince: since, RouteCounts: []metrics.RouteCounts{
 			{
 				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
@@ -39,7 +39,7 @@ func TestIntervalStatsTable(t *testing.T) {
 			},
 			from.RouteCounts[1],
 			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
-		}, PolicyDecisionCounts: []admin.PolicyDecisionCount{
+		}, Decisions: []admin.DecisionCount{
 			{Policy: "none", Action: "ALLOW", Result: "denied", EnforcementMode: "dry_run", Decisions: 4},
 			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 557},
 			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 105},
@@ -89,13 +89,13 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 			Count:    n, LastFailureAt: at,
 		}
 	}
-	from := &admin.TopEndpointResponse{
+	from := &admin.TopResponse{
 		TakenAt: at, FailureCounts: []diagnosis.FailureCount{
 			of(failures.NoRoute, "", "no rule is for the request's path", 7),
 			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
 		},
 	}
-	to := &admin.TopEndpointResponse{
+	to := &admin.TopResponse{
 		TakenAt: at.Add(10 * time.Second), FailureCounts: []diagnosis.FailureCount{
 			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},

@@ -51,12 +51,12 @@ func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 	}
 
 	main := b.baseCluster("main_internal", internal)
-	pointClusterAtInternalListener(main, "main_internal")
-	main.TransportSocket = b.internalUpstreamSocket(nil)
+	setInternalEndpoint(main, "main_internal")
+	main.TransportSocket = b.internalSocket(nil)
 
 	encap := b.baseCluster("encap", internal)
-	pointClusterAtInternalListener(encap, "connect_originate")
-	encap.TransportSocket = b.internalUpstreamSocket(nil)
+	setInternalEndpoint(encap, "connect_originate")
+	encap.TransportSocket = b.internalSocket(nil)
 
 	originate := b.originalDstCluster("connect_originate", tunnel)
 	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDstFilterName,
@@ -68,7 +68,7 @@ func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)
-	pointClusterAtInternalListener(inner, "outer_connect_originate")
+	setInternalEndpoint(inner, "outer_connect_originate")
 	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls",
 		ConfigType: &corev3.TransportSocket_TypedConfig{
 			TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
@@ -107,9 +107,9 @@ func (b *xdsBuilder) originalDstCluster(name string, http *upstreamv3.HttpProtoc
 	return c
 }
 
-// pointClusterAtInternalListener makes c a static cluster whose only endpoint
-// is the named internal listener.
-func pointClusterAtInternalListener(c *clusterv3.Cluster, listener string) {
+// setInternalEndpoint makes c a static cluster whose only endpoint is the named
+// internal listener.
+func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),
 		Endpoints: []*endpointv3.LocalityLbEndpoints{{
@@ -148,7 +148,7 @@ func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, 
 	c.ConnectTimeout = durationpb.New(connectTimeout)
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{}}
-	c.TransportSocket = b.internalUpstreamSocket([]string{originalDstFilterName, "istio"})
+	c.TransportSocket = b.internalSocket([]string{originalDstFilterName, "istio"})
 	c.Metadata = b.istioMetadata(map[string]any{
 		"services": []any{map[string]any{"host": s.Host(), "name": s.Name, "namespace": s.Namespace}}, "subset": kind,
 	})
@@ -171,10 +171,9 @@ func (b *xdsBuilder) filterMetadata(by map[string]map[string]any) *corev3.Metada
 	return m
 }
 
-// internalUpstreamSocket returns a transport socket that connects to an
-// internal listener and forwards the endpoint metadata namespaces named in
-// passthrough.
-func (b *xdsBuilder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
+// internalSocket returns a transport socket that connects to an internal
+// listener and forwards the endpoint metadata namespaces named in passthrough.
+func (b *xdsBuilder) internalSocket(passthrough []string) *corev3.TransportSocket {
 	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
 		Name:       "raw_buffer",
 		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},

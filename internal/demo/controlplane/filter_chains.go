@@ -48,10 +48,10 @@ func (b *xdsBuilder) httpChain(s *manifests.Service, p *manifests.Port) *listene
 	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
 }
 
-// httpChainForDirectPodTraffic and tcpChainForDirectPodTraffic return the
-// filter chains for traffic addressed to workloads instead of a Service. Only
-// policies that target the waypoint itself apply to this traffic.
-func (b *xdsBuilder) httpChainForDirectPodTraffic() *listenerv3.FilterChain {
+// directHTTPChain and directTCPChain return the filter chains for traffic
+// addressed to workloads instead of a Service. Only policies that target the
+// waypoint itself apply to this traffic.
+func (b *xdsBuilder) directHTTPChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
 	return &listenerv3.FilterChain{
@@ -59,7 +59,7 @@ func (b *xdsBuilder) httpChainForDirectPodTraffic() *listenerv3.FilterChain {
 	}
 }
 
-func (b *xdsBuilder) tcpChainForDirectPodTraffic() *listenerv3.FilterChain {
+func (b *xdsBuilder) directTCPChain() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{
 		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.buildConnectAuthorityFilter()},
 			b.tcpFilters("encap", b.compilePolicies(nil, true))...),

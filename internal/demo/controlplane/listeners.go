@@ -155,7 +155,7 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 			}, nil),
 		})
 	}
-	l.FilterChains = append(l.FilterChains, b.tcpChainForDirectPodTraffic(), b.httpChainForDirectPodTraffic())
+	l.FilterChains = append(l.FilterChains, b.directTCPChain(), b.directHTTPChain())
 	l.FilterChainMatcher = &xdsmatcherv3.Matcher{
 		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
 			Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
@@ -171,18 +171,18 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 func (b *xdsBuilder) portFilterChainAction(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
 	list := filterChainProtocols(p)
 	if len(list) == 1 {
-		return b.selectFilterChainAction(filterChainName(s, p.Number, list[0]))
+		return b.chainAction(filterChainName(s, p.Number, list[0]))
 	}
-	http := b.selectFilterChainAction(filterChainName(s, p.Number, "http"))
+	http := b.chainAction(filterChainName(s, p.Number, "http"))
 	return nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
 		Input: b.typedExtension("application-protocol", &inputv3.ApplicationProtocolInput{}),
 		// The quotes are part of the value, because the input is a list of
 		// individually quoted protocols.
 		TreeType: exactMatchMap(map[string]*xdsmatcherv3.Matcher_OnMatch{"'h2c'": http, "'http/1.1'": http}),
-	}, b.selectFilterChainAction(filterChainName(s, p.Number, "tcp")))
+	}, b.chainAction(filterChainName(s, p.Number, "tcp")))
 }
 
-func (b *xdsBuilder) selectFilterChainAction(name string) *xdsmatcherv3.Matcher_OnMatch {
+func (b *xdsBuilder) chainAction(name string) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{
 		OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))},
 	}
@@ -247,7 +247,7 @@ func portsWithoutHTTPInspector(m *manifests.Mesh) *listenerv3.ListenerFilterChai
 // connectOriginateListener returns the internal listener that tunnels traffic
 // to mesh pods over HBONE.
 func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
-	l := b.hboneOriginateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
+	l := b.originateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
@@ -256,7 +256,7 @@ func (b *xdsBuilder) connectOriginateListener() *listenerv3.Listener {
 // for double HBONE to other networks. Every managed waypoint has them.
 func (b *xdsBuilder) doubleHBONEInnerListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
-	l := b.hboneOriginateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
+	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
 		&corev3.HeaderValue{Key: "x-forwarded-network"})
 	local := filterStateValue("envoy.filters.listener.original_dst.local_ip",
 		"%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
@@ -274,14 +274,14 @@ func (b *xdsBuilder) doubleHBONEInnerListener() *listenerv3.Listener {
 }
 
 func (b *xdsBuilder) doubleHBONEOuterListener() *listenerv3.Listener {
-	l := b.hboneOriginateListener("outer_connect_originate",
+	l := b.originateListener("outer_connect_originate",
 		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
 		&corev3.HeaderValue{Key: "x-istio-source", Value: "waypoint"})
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
-func (b *xdsBuilder) hboneOriginateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
+func (b *xdsBuilder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
 	tunnel := &tcpproxyv3.TcpProxy_TunnelingConfig{Hostname: hostname}
 	if header != nil {
 		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{

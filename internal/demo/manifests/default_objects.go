@@ -65,12 +65,12 @@ type manifestIndex struct {
 	referencedGateways []objectRef
 	referencedServices []objectRef
 	// By Service key; defined by a ServiceEntry.
-	externalHosts               map[string]bool
-	labelsOfSubsetsByService    map[string][]map[string]string // labels by Service key
-	referencedServiceAccounts   []ServiceAccount
-	pods                        []namespacedPodLabels
-	policyPodSelectors          []namespacedPodLabels // of policies
-	generatedObjectDescriptions []string
+	externalHosts      map[string]bool
+	subsets            map[string][]map[string]string // labels by Service key
+	accounts           []ServiceAccount
+	pods               []namespacedPodLabels
+	policyPodSelectors []namespacedPodLabels // of policies
+	generated          []string
 }
 
 // AddDefaultManifests combines userFiles with the demo's default manifests, so
@@ -88,11 +88,11 @@ type manifestIndex struct {
 func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []File, generated []string) {
 	o := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
-		labelsOfSubsetsByService: map[string][]map[string]string{},
+		subsets: map[string][]map[string]string{},
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hostParser.addKnownNamespaceAndHosts(r)
+		o.hostParser.addKnown(r)
 	}
 	for _, r := range resources {
 		o.recordDefinition(r)
@@ -118,7 +118,7 @@ func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []Fi
 	return append(slices.Clone(userFiles),
 		File{Name: "defaults", BuiltIn: true, Data: []byte(text.String())},
 		File{Name: "generated manifests", Data: o.generateMissingManifests()},
-	), o.generatedObjectDescriptions
+	), o.generated
 }
 
 // withNamespace returns the JSON of a built-in object with an explicit
@@ -190,8 +190,7 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	case "DestinationRule":
 		namespace, name, _ := o.hostParser.parseServiceHost(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
-			o.labelsOfSubsetsByService[serviceKey(namespace,
-				name)] = append(o.labelsOfSubsetsByService[serviceKey(namespace, name)], s.Labels)
+			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
@@ -204,7 +203,7 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	}
 	var object struct{ Spec any }
 	_ = json.Unmarshal(r.JSON(), &object)
-	o.collectFieldReferences(object.Spec, "", r.Namespace)
+	o.collectRefs(object.Spec, "", r.Namespace)
 }
 
 func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
@@ -213,14 +212,14 @@ func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
 	}
 }
 
-// collectFieldReferences adds to the index the objects that one manifest field
-// refers to. value is the field's decoded value, field is its name, and
-// namespace is that of the object that contains it.
-func (o *manifestIndex) collectFieldReferences(value any, field, namespace string) {
+// collectRefs adds to the index the objects that one manifest field refers to.
+// value is the field's decoded value, field is its name, and namespace is that
+// of the object that contains it.
+func (o *manifestIndex) collectRefs(value any, field, namespace string) {
 	switch value := value.(type) {
 	case []any:
 		for _, item := range value {
-			o.collectFieldReferences(item, field, namespace)
+			o.collectRefs(item, field, namespace)
 		}
 	case map[string]any:
 		switch field {
@@ -235,7 +234,7 @@ func (o *manifestIndex) collectFieldReferences(value any, field, namespace strin
 			// These have arbitrary keys.
 		default:
 			for _, name := range slices.Sorted(maps.Keys(value)) {
-				o.collectFieldReferences(value[name], name, namespace)
+				o.collectRefs(value[name], name, namespace)
 			}
 		}
 	case string:
@@ -244,9 +243,9 @@ func (o *manifestIndex) collectFieldReferences(value any, field, namespace strin
 		case field == "host":
 			o.addHost(value, namespace, 0)
 		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
-			o.referencedServiceAccounts = append(o.referencedServiceAccounts, ServiceAccount{parts[2], parts[4]})
+			o.accounts = append(o.accounts, ServiceAccount{parts[2], parts[4]})
 		case field == "namespaces":
-			o.referencedServiceAccounts = append(o.referencedServiceAccounts, ServiceAccount{value, "default"})
+			o.accounts = append(o.accounts, ServiceAccount{value, "default"})
 		}
 	}
 }
@@ -270,7 +269,7 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 // creates in the namespace of the first Service. The result is zero if nothing
 // points to a namespace.
 func (o *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) Waypoint {
-	for _, a := range o.referencedServiceAccounts {
+	for _, a := range o.accounts {
 		if strings.Contains(a.Name, "waypoint") && a.IsValid() {
 			return Waypoint(a)
 		}
@@ -370,9 +369,9 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 		}
 		o.definedObjects[key] = true
 		port := cmp.Or(ports[key], 80)
-		o.generatedObjectDescriptions = append(o.generatedObjectDescriptions, fmt.Sprintf("%s, port %d", key, port))
+		o.generated = append(o.generated, fmt.Sprintf("%s, port %d", key, port))
 		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
-		subsets := o.labelsOfSubsetsByService[key]
+		subsets := o.subsets[key]
 		if len(subsets) == 0 {
 			subsets = []map[string]string{nil}
 		}
@@ -387,10 +386,10 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
 		}
 	}
-	for _, a := range o.referencedServiceAccounts {
+	for _, a := range o.accounts {
 		if key := "ServiceAccount " + a.String(); a.IsValid() && !o.definedObjects[key] {
 			o.definedObjects[key] = true
-			o.generatedObjectDescriptions = append(o.generatedObjectDescriptions, key)
+			o.generated = append(o.generated, key)
 			fmt.Fprintf(&out, serviceAccountTemplate, a.Name, a.Namespace)
 		}
 	}

@@ -96,7 +96,7 @@ func (r *meshReader) readDestinationRule(d *manifestDocument) error {
 		r.warnf(d, "skipped because the demo does not simulate workloadSelector")
 		return nil
 	}
-	r.warnUnsupportedFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
+	r.warnUnsupported(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
 	r.checkTrafficPolicy(d, "spec.trafficPolicy", spec.GetTrafficPolicy())
 	for i, subset := range spec.GetSubsets() {
 		r.checkTrafficPolicy(d, fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy())
@@ -148,7 +148,7 @@ func (r *meshReader) attachDestinationRules() {
 
 // checkTrafficPolicy warns about the settings that the demo does not simulate.
 func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy *networkingv1.TrafficPolicy) {
-	r.warnUnsupportedFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls",
+	r.warnUnsupported(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls",
 		"portLevelSettings")
 	r.checkPolicySettings(d, path, policy)
 	for i, settings := range policy.GetPortLevelSettings() {
@@ -158,16 +158,16 @@ func (r *meshReader) checkTrafficPolicy(d *manifestDocument, path string, policy
 
 func (r *meshReader) checkPolicySettings(d *manifestDocument, path string, s policySettings) {
 	balancer, pool := s.GetLoadBalancer(), s.GetConnectionPool()
-	r.warnUnsupportedFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
+	r.warnUnsupported(d, path+".loadBalancer", balancer, "simple", "consistentHash")
 	if balancer.GetSimple() == networkingv1.LoadBalancerSettings_PASSTHROUGH {
 		r.warnIgnoredField(d, path+".loadBalancer.simple")
 	}
-	r.warnUnsupportedFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
+	r.warnUnsupported(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
 		"httpHeaderName", "httpCookie", "useSourceIp", "httpQueryParameterName")
-	r.warnUnsupportedFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
-	r.warnUnsupportedFields(d, path+".connectionPool.http", pool.GetHttp(),
+	r.warnUnsupported(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
+	r.warnUnsupported(d, path+".connectionPool.http", pool.GetHttp(),
 		"http1MaxPendingRequests", "http2MaxRequests", "maxRequestsPerConnection", "maxRetries", "idleTimeout")
-	r.warnUnsupportedFields(d, path+".outlierDetection", s.GetOutlierDetection(),
+	r.warnUnsupported(d, path+".outlierDetection", s.GetOutlierDetection(),
 		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent",
 		"minHealthPercent")
 	// HBONE already uses Istio's mutual TLS, so only TLS origination is

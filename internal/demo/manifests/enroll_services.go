@@ -13,7 +13,7 @@ import (
 // recordPolicyTargets records the Gateways and Services that d targets, if d is
 // a policy or an extension.
 func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
-	if !looksLikePolicyOrExtensionKind(d.UndecodedResource) {
+	if !looksLikePolicy(d.UndecodedResource) {
 		return
 	}
 	spec := &decodePartialObject(d.UndecodedResource).Spec
@@ -21,8 +21,8 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 		switch w := (Waypoint{d.Namespace, ref.Name}); {
 		case ref.Kind == "Service":
 			r.policyTargetServices[serviceKey(d.Namespace, ref.Name)] = true
-		case ref.Kind == "Gateway" && !slices.Contains(r.gatewaysTargetedByPolicies, w):
-			r.gatewaysTargetedByPolicies = append(r.gatewaysTargetedByPolicies, w)
+		case ref.Kind == "Gateway" && !slices.Contains(r.targetedGateways, w):
+			r.targetedGateways = append(r.targetedGateways, w)
 		}
 	}
 }
@@ -45,8 +45,8 @@ func (r *meshReader) labeledWaypoint(s serviceWithSourceManifest) (w Waypoint, o
 // Service's namespace. It returns the candidate, or false if there is none.
 func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypoint, bool) {
 	var elsewhere Waypoint
-	for _, w := range r.gatewaysTargetedByPolicies {
-		if forServices, defined := r.gatewayServesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
+	for _, w := range r.targetedGateways {
+		if forServices, defined := r.servesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -66,11 +66,11 @@ func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypo
 func (r *meshReader) enrollServices() error {
 	// Manifests often leave the label to "istioctl waypoint apply
 	// --enroll-namespace".
-	enrollAll := r.usesBuiltInManifests || !slices.ContainsFunc(r.services, func(s serviceWithSourceManifest) bool {
+	enrollAll := r.builtIn || !slices.ContainsFunc(r.services, func(s serviceWithSourceManifest) bool {
 		w, _ := r.labeledWaypoint(s)
 		return w.Name != ""
 	})
-	if enrollAll && !r.usesBuiltInManifests {
+	if enrollAll && !r.builtIn {
 		r.warnings.add("Gateway "+r.mesh.Waypoint.String(),
 			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
 			mesh.LabelUseWaypoint)
@@ -81,9 +81,9 @@ func (r *meshReader) enrollServices() error {
 			verb, other)
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
-		if forServices, defined := r.gatewayServesServices[other]; forServices ||
+		if forServices, defined := r.servesServices[other]; forServices ||
 			!defined && r.mesh.assumedWaypoint {
-			r.otherWaypointUsedByService = cmp.Or(r.otherWaypointUsedByService, other)
+			r.otherWaypoints = cmp.Or(r.otherWaypoints, other)
 		}
 	}
 	for _, s := range r.services {
@@ -103,10 +103,10 @@ func (r *meshReader) enrollServices() error {
 			} else {
 				list = &r.mesh.Services
 			}
-		case !enrollAll, slices.Contains(r.gatewaysTargetedByPolicies, w),
+		case !enrollAll, slices.Contains(r.targetedGateways, w),
 			// ALLOW policies add up, so those of the demo's waypoint could
 			// allow a request that the Service's own policies do not.
-			slices.Contains(r.gatewaysTargetedByPolicies, r.mesh.Waypoint) &&
+			slices.Contains(r.targetedGateways, r.mesh.Waypoint) &&
 				r.policyTargetServices[serviceKey(s.Namespace, s.Name)]:
 			exclude(s, "uses", w)
 		default:
@@ -118,7 +118,7 @@ func (r *meshReader) enrollServices() error {
 		*list = append(*list, s.Service)
 	}
 	if len(r.mesh.Services) > 0 {
-		r.otherWaypointUsedByService = Waypoint{}
+		r.otherWaypoints = Waypoint{}
 		return nil
 	}
 	problem := fmt.Sprintf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",

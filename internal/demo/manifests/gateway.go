@@ -39,7 +39,7 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 		return err
 	}
 	self, forServices := Waypoint{d.Namespace, d.Name}, isWaypointForServices(spec.GatewayClassName, d.Labels)
-	r.gatewayServesServices[self] = forServices
+	r.servesServices[self] = forServices
 	if forServices {
 		r.waypointNamespaces[d.Namespace], r.mesh.assumedWaypoint = true, d.file.BuiltIn
 	}

@@ -24,9 +24,8 @@ type hostParser struct {
 	serviceEntryHosts map[string]bool
 }
 
-// addKnownNamespaceAndHosts records the namespace and the external hosts that r
-// defines.
-func (p *hostParser) addKnownNamespaceAndHosts(r *manifest.UndecodedResource) {
+// addKnown records the namespace and the external hosts that r defines.
+func (p *hostParser) addKnown(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
 		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}
 	}

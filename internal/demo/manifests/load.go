@@ -23,9 +23,9 @@ type File struct {
 	// Namespace is used for the objects that specify none. If it is empty, they
 	// are in "default".
 	Namespace string
-	// TopLevelSubdirectory is the directory that contains the file, directly
-	// below a path that the user supplied. It is empty for a top-level file.
-	TopLevelSubdirectory string
+	// Subdir is the directory that contains the file, directly below a path
+	// that the user supplied. It is empty for a top-level file.
+	Subdir string
 	// BuiltIn is true for the built-in manifests that complete a user's
 	// manifests. If such a file is loaded, the waypoint serves every Service
 	// that does not opt out or depend on another waypoint's policies. A user
@@ -123,26 +123,26 @@ func compareAge(a, b *manifestDocument) int {
 // A meshReader collects the objects from all documents and then assembles them
 // into a Mesh.
 type meshReader struct {
-	mesh                 Mesh
-	labelsByNamespace    map[string]map[string]string
-	services             []serviceWithSourceManifest
-	pods                 []*Pod
-	destinationRules     []*destinationRule
-	namespace            string // see File.Namespace
-	policyManifests      *manifest.Set
-	warnings             manifestWarnings
-	hostParser           hostParser
-	usesBuiltInManifests bool
+	mesh              Mesh
+	labelsByNamespace map[string]map[string]string
+	services          []serviceWithSourceManifest
+	pods              []*Pod
+	destinationRules  []*destinationRule
+	namespace         string // see File.Namespace
+	policyManifests   *manifest.Set
+	warnings          manifestWarnings
+	hostParser        hostParser
+	builtIn           bool
 
-	builtInNamespaces          map[string]bool
-	gatewayServesServices      map[Waypoint]bool  // whether each is a waypoint for Services
-	waypointNamespaces         map[string]bool    // namespaces with a waypoint for Services
-	allowedRoutes              mesh.AllowedRoutes // of the waypoint
-	gatewaysTargetedByPolicies []Waypoint         // by policies and extensions
-	policyTargetServices       map[string]bool    // by Service key
-	// otherWaypointUsedByService is a waypoint that a Service would use, if
-	// none uses the demo's.
-	otherWaypointUsedByService Waypoint
+	builtInNamespaces    map[string]bool
+	servesServices       map[Waypoint]bool  // whether each is a waypoint for Services
+	waypointNamespaces   map[string]bool    // namespaces with a waypoint for Services
+	allowedRoutes        mesh.AllowedRoutes // of the waypoint
+	targetedGateways     []Waypoint         // by policies and extensions
+	policyTargetServices map[string]bool    // by Service key
+	// otherWaypoints is a waypoint that a Service would use, if none uses the
+	// demo's.
+	otherWaypoints Waypoint
 }
 
 // Load parses files and returns the mesh that they describe. The error lists
@@ -150,8 +150,8 @@ type meshReader struct {
 func Load(files []File) (*Mesh, error) {
 	r := newReader(Waypoint{})
 	m, err := r.load(files)
-	if r.otherWaypointUsedByService.Name != "" {
-		return newReader(r.otherWaypointUsedByService).load(files)
+	if r.otherWaypoints.Name != "" {
+		return newReader(r.otherWaypoints).load(files)
 	}
 	return m, err
 }
@@ -162,8 +162,8 @@ func Load(files []File) (*Mesh, error) {
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
 		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
-		builtInNamespaces:     map[string]bool{},
-		gatewayServesServices: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		builtInNamespaces: map[string]bool{},
+		servesServices:    map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
 		policyTargetServices: map[string]bool{},
 	}
 }
@@ -171,7 +171,7 @@ func newReader(w Waypoint) *meshReader {
 func (r *meshReader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
 	for _, d := range documents {
-		r.hostParser.addKnownNamespaceAndHosts(d.UndecodedResource)
+		r.hostParser.addKnown(d.UndecodedResource)
 		r.recordPolicyTargets(d)
 	}
 	// Other objects refer to the waypoint, so Gateways are read first.
@@ -203,11 +203,11 @@ func (r *meshReader) parseFiles(
 	positions := map[string]int{}
 	for i := range files {
 		f := &files[i]
-		r.usesBuiltInManifests = r.usesBuiltInManifests || f.BuiltIn
+		r.builtIn = r.builtIn || f.BuiltIn
 		source := manifest.SourceFile{Name: f.Name, Data: f.Data}
 		r.namespace = cmp.Or(r.namespace, f.Namespace)
 		resources, err := f.resources()
-		if isHelmOrKustomizeFile(f, resources, err) {
+		if isToolFile(f, resources, err) {
 			r.warnings.add(f.Name, "skipped because it is a Helm or Kustomize file, which the demo does not apply")
 			continue
 		}
@@ -224,7 +224,7 @@ func (r *meshReader) parseFiles(
 			if at, ok := positions[key]; ok && d.Name != "" {
 				if old := documents[at]; !bytes.Equal(old.JSON(), d.JSON()) {
 					r.warnf(d, "the definition at %s replaces the one at %s", d.SourceLocation, old.SourceLocation)
-					r.mesh.FirstDuplicateResourceName = cmp.Or(r.mesh.FirstDuplicateResourceName, d.String())
+					r.mesh.FirstDuplicate = cmp.Or(r.mesh.FirstDuplicate, d.String())
 				}
 				documents[at] = d
 				continue

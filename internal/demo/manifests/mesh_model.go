@@ -42,9 +42,9 @@ type Mesh struct {
 	// Warnings has one line for each object that the demo skips in whole or in
 	// part, or that is unlikely to work as intended.
 	Warnings []string
-	// FirstDuplicateResourceName is the first object that has two different
-	// definitions, if any.
-	FirstDuplicateResourceName string
+	// FirstDuplicate is the first object that has two different definitions, if
+	// any.
+	FirstDuplicate string
 
 	assumedWaypoint bool // the user's manifests define no waypoint
 }

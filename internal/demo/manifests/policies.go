@@ -27,7 +27,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 		return err
 	}
 	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(),
-		set.ToIstioRequestAuthentications()
+		set.IstioAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -74,7 +74,7 @@ func (r *meshReader) checkPolicies() []error {
 func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
 	if err := p.Validate(istio.Newest); err != nil {
-		return r.policyManifests.AddSourceLocationsToErrors(err)
+		return r.policyManifests.LocateErrors(err)
 	}
 	targets, unenforced := []istio.Target{waypoint}, notTargetedMessage
 	if len(manifest.TargetRefs(&p)) == 0 {
@@ -94,7 +94,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	}
 	rules, err := istio.Compile([]istio.Policy{p}, targets[0])
 	if err != nil {
-		return r.policyManifests.AddSourceLocationsToErrors(err)
+		return r.policyManifests.LocateErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
@@ -134,7 +134,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 		}
 		rules, err := istio.Compile(r.mesh.Policies, ztunnelPolicyTargetForPod(pod))
 		if err != nil {
-			return r.policyManifests.AddSourceLocationsToErrors(err)
+			return r.policyManifests.LocateErrors(err)
 		}
 		if pod.ztunnelAuthzChain, err = rules.Chain(); err != nil {
 			return err

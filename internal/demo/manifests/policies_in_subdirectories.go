@@ -23,9 +23,9 @@ const requestBlockingFieldsPattern = `\b(directResponse|abort|externalAuth|exten
 
 var requestBlockingFieldsRegexp = lazyregexp.New(requestBlockingFieldsPattern)
 
-// looksLikePolicyOrExtensionKind reports whether r is a policy or an extension,
-// including one with a misspelled kind or API group.
-func looksLikePolicyOrExtensionKind(r *manifest.UndecodedResource) bool {
+// looksLikePolicy reports whether r is a policy or an extension, including one
+// with a misspelled kind or API group.
+func looksLikePolicy(r *manifest.UndecodedResource) bool {
 	return r.Kind != "PeerAuthentication" && securityPolicyKeywordsRegexp().MatchString(r.APIVersion+" "+r.Kind)
 }
 
@@ -38,15 +38,15 @@ func resourceCanDenyRequests(r *manifest.UndecodedResource) bool {
 	case "IstioOperator", "ConfigMap":
 		return bytes.Contains(r.JSON(), []byte("pathNormalization"))
 	}
-	return looksLikePolicyOrExtensionKind(r)
+	return looksLikePolicy(r)
 }
 
 var helmOrKustomizeFilePattern = lazyregexp.New(
 	`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
 
-// isHelmOrKustomizeFile reports whether f configures Helm or Kustomize and is
-// not a manifest. resources and err are the result of parsing it.
-func isHelmOrKustomizeFile(f *File, resources []*manifest.UndecodedResource, err error) bool {
+// isToolFile reports whether f configures Helm or Kustomize and is not a
+// manifest. resources and err are the result of parsing it.
+func isToolFile(f *File, resources []*manifest.UndecodedResource, err error) bool {
 	if !helmOrKustomizeFilePattern().MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
 		func(r *manifest.UndecodedResource) bool {
 			return r.Kind != "" && r.Group() != "kustomize.config.k8s.io"
@@ -70,13 +70,13 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
 	versions, places := map[string]map[string]bool{}, map[string][]string{}
 	for _, f := range files {
-		faulty[f.TopLevelSubdirectory] = faulty[f.TopLevelSubdirectory] || strings.Contains(message, f.Name+":")
+		faulty[f.Subdir] = faulty[f.Subdir] || strings.Contains(message, f.Name+":")
 		for _, r := range readValidResources([]File{f}) {
 			if key := objectKey(r); r.Name != "" {
 				if versions[key] == nil {
 					versions[key] = map[string]bool{}
 				}
-				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.TopLevelSubdirectory)
+				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.Subdir)
 			}
 		}
 	}
@@ -99,17 +99,17 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
 	inTop := map[string]bool{}
 	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),
-		func(f File) bool { return f.TopLevelSubdirectory != "" })) {
+		func(f File) bool { return f.Subdir != "" })) {
 		inTop[objectKey(r)] = true
 	}
 	needed := map[string]bool{"": true}
 	for _, f := range files {
 		resources, err := f.resources()
-		if err != nil && !isHelmOrKustomizeFile(&f, resources, err) && securityPolicyKeywordsRegexp().Match(f.Data) ||
+		if err != nil && !isToolFile(&f, resources, err) && securityPolicyKeywordsRegexp().Match(f.Data) ||
 			slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool {
 				return resourceCanDenyRequests(r) && !inTop[objectKey(r)]
 			}) {
-			needed[f.TopLevelSubdirectory] = true
+			needed[f.Subdir] = true
 		}
 	}
 	type definition struct {
@@ -118,19 +118,19 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	}
 	definitions := map[string]definition{}
 	for _, f := range files {
-		if !needed[f.TopLevelSubdirectory] && drop(f.TopLevelSubdirectory) {
-			dropped = append(dropped, f.TopLevelSubdirectory)
+		if !needed[f.Subdir] && drop(f.Subdir) {
+			dropped = append(dropped, f.Subdir)
 			continue
 		}
 		kept = append(kept, f)
 		for _, r := range readValidResources([]File{f}) {
-			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.TopLevelSubdirectory &&
+			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.Subdir &&
 				(resourceCanDenyRequests(r) || resourceCanDenyRequests(old.UndecodedResource)) &&
 				!bytes.Equal(old.JSON(), r.JSON()) {
 				return nil, nil, fmt.Errorf("%s is defined more than once, at %s and at %s; remove one definition",
 					r, old.SourceLocation, r.SourceLocation)
 			}
-			definitions[objectKey(r)] = definition{r, f.TopLevelSubdirectory}
+			definitions[objectKey(r)] = definition{r, f.Subdir}
 		}
 	}
 	return kept, slices.Compact(dropped), nil

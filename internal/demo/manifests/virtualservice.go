@@ -54,7 +54,7 @@ func (r *meshReader) readVirtualService(d *manifestDocument) error {
 	if len(route.Parents)+len(route.wildcards) == 0 {
 		return nil
 	}
-	r.warnUnsupportedFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
+	r.warnUnsupported(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
 	parsed := route.Rules // one for each match
 	route.Rules = nil
 	for i, in := range spec.GetHttp() {
@@ -86,9 +86,9 @@ func (r *meshReader) readAction(d *manifestDocument, path string, in *networking
 	if in.GetDelegate() != nil {
 		return d.Errorf(path+".delegate", unsupportedAuthzFeatureMessage)
 	}
-	r.warnUnsupportedFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries",
+	r.warnUnsupported(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries",
 		"headers", "fault", "directResponse")
-	r.warnUnsupportedFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
+	r.warnUnsupported(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	delay, abort := in.GetFault().GetDelay(), in.GetFault().GetAbort()
 	//nolint:staticcheck // percent is deprecated, but istiod honors it
 	if delay != nil && delay.GetPercentage() == nil && delay.GetPercent() == 0 ||
@@ -96,7 +96,7 @@ func (r *meshReader) readAction(d *manifestDocument, path string, in *networking
 		r.warnf(d, "%s.fault has no percentage, so it affects no request", path)
 	}
 	for i, to := range in.GetRoute() {
-		r.warnUnsupportedFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
+		r.warnUnsupported(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
 		if namespace, name, ok := r.parseHost(d, to.GetDestination().GetHost()); ok {
 			to.Destination.Host = mesh.ServiceHost(namespace, name)
 		}

@@ -49,10 +49,10 @@ func (r *meshReader) warnIgnoredField(d *manifestDocument, path string) {
 	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
 }
 
-// warnUnsupportedFields warns that the demo ignores each field of the message m
-// that is set and is not among the supported names. path locates m within the
+// warnUnsupported warns that the demo ignores each field of the message m that
+// is set and is not among the supported names. path locates m within the
 // manifest d.
-func (r *meshReader) warnUnsupportedFields(d *manifestDocument, path string, m proto.Message, supported ...string) {
+func (r *meshReader) warnUnsupported(d *manifestDocument, path string, m proto.Message, supported ...string) {
 	for _, name := range setFields(m, supported...) {
 		r.warnIgnoredField(d, path+"."+name)
 	}

@@ -21,14 +21,14 @@ import (
 type Network struct {
 	mu                  sync.Mutex
 	socketByVirtualAddr map[netip.AddrPort]string // port 0 matches any port
-	podIPByDialerAddr   map[string]netip.Addr     // keyed by the dialer's loopback address
+	dialerPods          map[string]netip.Addr     // keyed by the dialer's loopback address
 	sourceIPAdded       chan struct{}             // closed and replaced on each new source
 }
 
 // NewNetwork returns a Network that has no routes.
 func NewNetwork() *Network {
 	return &Network{
-		socketByVirtualAddr: map[netip.AddrPort]string{}, podIPByDialerAddr: map[string]netip.Addr{},
+		socketByVirtualAddr: map[netip.AddrPort]string{}, dialerPods: map[string]netip.Addr{},
 		sourceIPAdded: make(chan struct{}),
 	}
 }
@@ -77,7 +77,7 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 		return nil, err
 	}
 	n.mu.Lock()
-	n.podIPByDialerAddr[c.LocalAddr().String()] = source
+	n.dialerPods[c.LocalAddr().String()] = source
 	close(n.sourceIPAdded)
 	n.sourceIPAdded = make(chan struct{})
 	n.mu.Unlock()
@@ -134,8 +134,8 @@ func (c *virtualConn) RemoteAddr() net.Addr {
 		timeout := time.After(sourceLookupTimeout)
 		for {
 			c.network.mu.Lock()
-			source, ok := c.network.podIPByDialerAddr[real]
-			delete(c.network.podIPByDialerAddr, real)
+			source, ok := c.network.dialerPods[real]
+			delete(c.network.dialerPods, real)
 			sourceAdded := c.network.sourceIPAdded
 			c.network.mu.Unlock()
 			if ok {

@@ -93,9 +93,9 @@ type exampleRunner struct {
 	program      string
 	main         MainFunc
 	lastExitCode int
-	// lastUncheckedCommand is the last command, unless "echo $?" has printed
-	// its exit code.
-	lastUncheckedCommand string
+	// unchecked is the last command, unless "echo $?" has printed its exit
+	// code.
+	unchecked string
 }
 
 // runMarkdown runs the examples in text and returns text with the expected
@@ -199,17 +199,17 @@ func (r *exampleRunner) runConsoleBlock(body string) (string, error) {
 // higher code is accepted only if the page shows it with "echo $?" after the
 // command.
 func (r *exampleRunner) checkLastExitCode() error {
-	if r.lastUncheckedCommand != "" && r.lastExitCode > 1 {
+	if r.unchecked != "" && r.lastExitCode > 1 {
 		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",
-			r.lastUncheckedCommand, r.lastExitCode)
+			r.unchecked, r.lastExitCode)
 	}
-	r.lastUncheckedCommand = ""
+	r.unchecked = ""
 	return nil
 }
 
 func (r *exampleRunner) runCommand(command string) (string, error) {
 	if command == "echo $?" {
-		r.lastUncheckedCommand = ""
+		r.unchecked = ""
 		return fmt.Sprintln(r.lastExitCode), nil
 	}
 	if err := r.checkLastExitCode(); err != nil {
@@ -240,7 +240,7 @@ func (r *exampleRunner) runCommand(command string) (string, error) {
 	if into != "" {
 		stdout = &file
 	}
-	r.lastExitCode, r.lastUncheckedCommand = r.main(words[1:], stdin, stdout, &out), command
+	r.lastExitCode, r.unchecked = r.main(words[1:], stdin, stdout, &out), command
 	if into != "" {
 		if err := os.WriteFile(into, file.Bytes(), 0o600); err != nil {
 			return "", err

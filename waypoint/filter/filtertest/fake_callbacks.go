@@ -35,11 +35,10 @@ type FakeCallbacks struct {
 	// argument of SetBody.
 	BodySource   filter.BodySource
 	ReplacedBody []byte
-	// If MemoryBudgetExhausted is true, TryReserveMemory fails.
-	// ReservedMemoryBytes is the total that filters have reserved with
-	// TryReserveMemory.
-	MemoryBudgetExhausted bool
-	ReservedMemoryBytes   int
+	// If OutOfMemory is true, TryReserveMemory fails. ReservedMemoryBytes is
+	// the total that filters have reserved with TryReserveMemory.
+	OutOfMemory         bool
+	ReservedMemoryBytes int
 	// MemoryBudget is the budget of NewReservation. It may be nil.
 	MemoryBudget filter.MemoryBudget
 
@@ -123,9 +122,9 @@ func (l *FakeCallbacks) EndRequest() {
 }
 
 // TryReserveMemory adds n to l.ReservedMemoryBytes. It returns false instead if
-// l.MemoryBudgetExhausted is set.
+// l.OutOfMemory is set.
 func (l *FakeCallbacks) TryReserveMemory(n int) bool {
-	if l.MemoryBudgetExhausted {
+	if l.OutOfMemory {
 		return false
 	}
 	l.ReservedMemoryBytes += n
@@ -133,14 +132,14 @@ func (l *FakeCallbacks) TryReserveMemory(n int) bool {
 }
 
 // NewReservation returns a memory reservation for a filter's buffer. If
-// l.MemoryBudgetExhausted is set, the reservation behaves as if the proxy were
-// out of memory. Otherwise it uses l.MemoryBudget, or has no limit.
+// l.OutOfMemory is set, the reservation behaves as if the proxy were out of
+// memory. Otherwise it uses l.MemoryBudget, or has no limit.
 func (l *FakeCallbacks) NewReservation() *filter.MemoryReservation {
 	budget := l.MemoryBudget
-	if budget == nil || l.MemoryBudgetExhausted {
-		budget = fakeBudget{exhausted: l.MemoryBudgetExhausted}
+	if budget == nil || l.OutOfMemory {
+		budget = fakeBudget{exhausted: l.OutOfMemory}
 	}
-	r := filter.NewMemoryReservation(budget)
+	r := filter.NewReservation(budget)
 	l.OnEnd(r.Close)
 	return r
 }

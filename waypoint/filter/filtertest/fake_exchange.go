@@ -26,8 +26,8 @@ func New(method, path string, headers ...string) *filter.Exchange {
 		ID:        7,
 		LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
 	}
-	c.FilterState.Set(filter.PeerPrincipalKey, Principal, filter.NotSharedWithUpstream)
-	c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotSharedWithUpstream)
+	c.FilterState.Set(filter.PeerPrincipalKey, Principal, filter.NotShared)
+	c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotShared)
 	return NewExchangeOnConn(c, method, path, headers...)
 }
 
@@ -88,10 +88,9 @@ func MustCompile[F any](t testing.TB, c filter.ConfigCompiler[F], name string, c
 	return f
 }
 
-// IgnoredSettingWarnings returns the warnings of the filter f about
-// configuration settings that it ignores. It returns nil if f is not a
-// [filter.ConfigWarningReporter].
-func IgnoredSettingWarnings(f any) []string {
+// Warnings returns the warnings of the filter f about configuration settings
+// that it ignores. It returns nil if f is not a [filter.ConfigWarningReporter].
+func Warnings(f any) []string {
 	if n, ok := f.(filter.ConfigWarningReporter); ok {
 		return n.ConfigWarnings()
 	}

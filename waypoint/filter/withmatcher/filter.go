@@ -14,28 +14,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A FiltersToRunOnMatch specifies the filters that run for a request that an
+// A Action specifies the filters that run for a request that an
 // [ExtensionWithMatcher] has matched.
-type FiltersToRunOnMatch struct {
+type Action struct {
 	// Filters run in place of the default ones. The list is empty for
 	// SkipFilter.
 	Filters []filter.HTTPFilter
-	// SkipFiltersProbability is the fraction of matching requests, from 0 to 1,
-	// for which no filter runs.
-	SkipFiltersProbability float64
+	// SkipProbability is the fraction of matching requests, from 0 to 1, for
+	// which no filter runs.
+	SkipProbability float64
 }
 
 // An ExtensionWithMatcher implements Envoy's ExtensionWithMatcher. For each
 // request, it evaluates a matcher and runs the HTTP filters that the matcher
 // selects.
 type ExtensionWithMatcher struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	// Matcher may be nil. A route can replace it with a *Matcher as its
 	// per-route configuration.
 	Matcher *FilterSelector
 	// DefaultAction runs if nothing matches. It has the wrapped filter, or no
 	// filter if that is a composite.
-	DefaultAction FiltersToRunOnMatch
+	DefaultAction Action
 }
 
 // A matchedFilters is the per-request state of an ExtensionWithMatcher filter.
@@ -47,21 +47,21 @@ type matchedFilters struct {
 }
 
 func (f *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters {
-	action := filter.PerRouteConfigOrDefault(x, f.Name(), f.Matcher).match(x)
+	action := filter.PerRouteOr(x, f.Name(), f.Matcher).match(x)
 	if action == nil {
 		action = &f.DefaultAction
 	}
 	// Sampling needs no secrecy.
-	if action.SkipFiltersProbability > 0 && rand.Float64() < action.SkipFiltersProbability {
+	if action.SkipProbability > 0 && rand.Float64() < action.SkipProbability {
 		return &matchedFilters{}
 	}
 	return &matchedFilters{filters: action.Filters}
 }
 
 // Request implements [filter.HTTPFilter].
-func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.Action {
 	s := f.selectFilters(x)
-	x.SetFilterPrivateData(f, s)
+	x.SetPrivateData(f, s)
 	for _, inner := range s.filters {
 		s.executedFilterCount++
 		if action := inner.Request(x); action != filter.Continue {
@@ -71,9 +71,9 @@ func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.FilterChainAct
 	return filter.Continue
 }
 
-// Response implements [filter.ResponseHeaderFilter].
+// Response implements [filter.Responder].
 func (f *ExtensionWithMatcher) Response(x *filter.Exchange) {
-	if s, ok := x.FilterPrivateData(f).(*matchedFilters); ok {
+	if s, ok := x.PrivateData(f).(*matchedFilters); ok {
 		s.runResponseFilters(x)
 	}
 }
@@ -86,7 +86,7 @@ func (f *ExtensionWithMatcher) OnLocalReply(x *filter.Exchange) {
 // runResponseFilters passes the response through the filters in reverse order.
 func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.ResponseHeaderFilter); ok && i < s.executedFilterCount {
+		if r, ok := inner.(filter.Responder); ok && i < s.executedFilterCount {
 			r.Response(x)
 		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.executedFilterCount {
 			b.OnLocalReply(x)
@@ -101,7 +101,7 @@ func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
 func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
 	filters := f.DefaultAction.Filters
-	if s, ok := x.FilterPrivateData(f).(*matchedFilters); ok {
+	if s, ok := x.PrivateData(f).(*matchedFilters); ok {
 		filters = s.filters
 	}
 	for _, inner := range filters {
@@ -121,10 +121,10 @@ func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
 	return slices.Concat(f.DefaultAction.Filters, f.Matcher.selectableFilters)
 }
 
-// AuthzPolicyNames implements [filter.FilterWithAuthzPolicies].
+// AuthzPolicyNames implements [filter.PolicyHolder].
 func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
 	for _, inner := range f.SelectableFilters() {
-		if e, ok := inner.(filter.FilterWithAuthzPolicies); ok {
+		if e, ok := inner.(filter.PolicyHolder); ok {
 			names = append(names, e.AuthzPolicyNames()...)
 		}
 	}

@@ -27,12 +27,12 @@ type FilterSelector struct {
 // A matcherNode is one compiled branch of an xDS matcher. It returns the action
 // to take for the request x, or nil if the branch does not match. After a nil
 // result, the parent tries its next branch, as in Envoy.
-type matcherNode func(x *filter.Exchange) *FiltersToRunOnMatch
+type matcherNode func(x *filter.Exchange) *Action
 
 type requestPredicate func(x *filter.Exchange) bool
 
 // match returns the action for a request, or nil. m may be nil.
-func (m *FilterSelector) match(x *filter.Exchange) *FiltersToRunOnMatch {
+func (m *FilterSelector) match(x *filter.Exchange) *Action {
 	if m == nil {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (m *FilterSelector) match(x *filter.Exchange) *FiltersToRunOnMatch {
 
 // Compile compiles the xDS matcher m. It calls the function action to compile
 // the configuration of each action in m.
-func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*FiltersToRunOnMatch, error)) (*FilterSelector, error) {
+func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) (*FilterSelector, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
@@ -54,14 +54,14 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*FiltersToRunOnMa
 }
 
 type matcherCompiler struct {
-	compileAction     func(config *anypb.Any) (*FiltersToRunOnMatch, error)
+	compileAction     func(config *anypb.Any) (*Action, error)
 	selectableFilters []filter.HTTPFilter
 }
 
 // firstMatch returns a matcher that tries each of the given matchers in order.
 // It returns the first non-nil action, or nil if none matches.
 func firstMatch(nodes []matcherNode) matcherNode {
-	return func(x *filter.Exchange) *FiltersToRunOnMatch {
+	return func(x *filter.Exchange) *Action {
 		for _, n := range nodes {
 			if a := n(x); a != nil {
 				return a
@@ -82,7 +82,7 @@ func (c *matcherCompiler) compileMatcher(m *xdsv3.Matcher) (matcherNode, error) 
 		if err != nil {
 			return nil, fmt.Errorf("matcher_list.matchers[%d].on_match: %w", i, err)
 		}
-		nodes = append(nodes, func(x *filter.Exchange) *FiltersToRunOnMatch {
+		nodes = append(nodes, func(x *filter.Exchange) *Action {
 			if !matches(x) {
 				return nil
 			}
@@ -126,7 +126,7 @@ func (c *matcherCompiler) compileTree(t *xdsv3.Matcher_MatcherTree) (matcherNode
 			return nil, fmt.Errorf("map[%q]: %w", key, err)
 		}
 	}
-	return func(x *filter.Exchange) *FiltersToRunOnMatch {
+	return func(x *filter.Exchange) *Action {
 		value, ok := read(x)
 		if !ok {
 			return nil
@@ -160,7 +160,7 @@ func (c *matcherCompiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (matcherNode,
 		return nil, fmt.Errorf("action: %w", err)
 	}
 	c.selectableFilters = append(c.selectableFilters, action.Filters...)
-	return func(*filter.Exchange) *FiltersToRunOnMatch { return action }, nil
+	return func(*filter.Exchange) *Action { return action }, nil
 }
 
 func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (requestPredicate, error) {

@@ -30,19 +30,19 @@ import (
 	adaptivev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/adaptive_concurrency/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
 		func(
-			base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency,
+			base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency,
 		) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	disabled        bool
 	rejectionStatus int
 	controller      *gradientController
@@ -50,10 +50,10 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.ConfiguredFilterName, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
+	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		ConfiguredFilterName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		Named: name, disabled: !callout.FeatureEnabled(c.GetEnabled()),
 		rejectionStatus: http.StatusServiceUnavailable,
 		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
@@ -64,16 +64,16 @@ func compile(
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
 		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
-		minRTTIntervalJitter:      xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
-		toleratedLatencyIncrease:  xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
-		minRTTSamples:             int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
-		limitWhileMeasuringMinRTT: float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
-		updateInterval:            limitParams.GetConcurrencyUpdateInterval().AsDuration(),
-		maxConcurrencyLimit:       float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
-		latencyQuantile:           xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
+		minRTTIntervalJitter:     xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
+		toleratedLatencyIncrease: xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples:            int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
+		samplingLimit:            float64(xdsvalue.ValueOr(minRTTParams.GetMinConcurrency(), 3)),
+		updateInterval:           limitParams.GetConcurrencyUpdateInterval().AsDuration(),
+		maxConcurrencyLimit:      float64(xdsvalue.ValueOr(limitParams.GetMaxConcurrencyLimit(), 1000)),
+		latencyQuantile:          xdsvalue.ValueOr(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
 	p.minConcurrencyLimit = float64(xdsvalue.ValueOr(limitParams.GetMinConcurrencyLimit(),
-		uint32(p.limitWhileMeasuringMinRTT)))
+		uint32(p.samplingLimit)))
 	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}
@@ -81,25 +81,25 @@ func compile(
 	return f, nil
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.disabled {
 		return filter.Continue
 	}
 	if !f.controller.tryAcquire(time.Now()) {
 		f.blockedRequests.Inc()
 		return x.SendLocalReply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
-			ResponseCodeDetails: "reached_concurrency_limit", Cause: failures.RateLimited,
+			Details: "reached_concurrency_limit", Cause: failures.RateLimited,
 			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}
-	x.SetFilterPrivateData(f, time.Now())
+	x.SetPrivateData(f, time.Now())
 	return filter.Continue
 }
 
 // Finish releases the request's concurrency slot. If the request received a
 // response, Finish also records its latency.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if start, ok := x.FilterPrivateData(f).(time.Time); ok {
-		x.SetFilterPrivateData(f, nil)
+	if start, ok := x.PrivateData(f).(time.Time); ok {
+		x.SetPrivateData(f, nil)
 		f.controller.release(start, time.Now(), x.Record.ResponseCode != 0)
 	}
 }

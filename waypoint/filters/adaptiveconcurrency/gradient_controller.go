@@ -19,13 +19,13 @@ type gradientConfig struct {
 	minRTTSamples  int           // requests per minRTT measurement
 	// minRTTIntervalJitter is the largest fraction by which minRTTInterval is
 	// randomly extended, so that proxies do not all measure at the same time.
-	minRTTIntervalJitter      float64
-	limitWhileMeasuringMinRTT float64 // concurrency limit while measuring
-	toleratedLatencyIncrease  float64
-	updateInterval            time.Duration
-	latencyQuantile           float64 // quantile that summarizes the samples
-	minConcurrencyLimit       float64
-	maxConcurrencyLimit       float64
+	minRTTIntervalJitter     float64
+	samplingLimit            float64 // concurrency limit while measuring
+	toleratedLatencyIncrease float64
+	updateInterval           time.Duration
+	latencyQuantile          float64 // quantile that summarizes the samples
+	minConcurrencyLimit      float64
+	maxConcurrencyLimit      float64
 }
 
 // A gradientController computes and enforces the concurrency limit. It has no
@@ -46,7 +46,7 @@ type gradientController struct {
 	measuringMinRTT              bool
 	limitBeforeMinRTTMeasurement float64
 	minRTT                       time.Duration // latency at minimal concurrency
-	intervalsAtMinConcurrency    int
+	intervalsAtMin               int
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -56,18 +56,18 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 		minRTT:            p.fixedMinRTT,
 	}
 	if p.minRTTInterval > 0 {
-		g.startMinRTTMeasurement(now)
+		g.measureMinRTT(now)
 	}
 	return g
 }
 
-// startMinRTTMeasurement starts measuring the upstream's minimum round-trip
-// time (minRTT). It saves the current concurrency limit and lowers it to
-// limitWhileMeasuringMinRTT for the duration of the measurement.
-func (g *gradientController) startMinRTTMeasurement(now time.Time) {
+// measureMinRTT starts measuring the upstream's minimum round-trip time
+// (minRTT). It saves the current concurrency limit and lowers it to
+// samplingLimit for the duration of the measurement.
+func (g *gradientController) measureMinRTT(now time.Time) {
 	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
 		g.concurrencyLimit,
-		g.limitWhileMeasuringMinRTT,
+		g.samplingLimit,
 		g.latencies[:0], now
 }
 
@@ -76,7 +76,7 @@ func (g *gradientController) startMinRTTMeasurement(now time.Time) {
 func (g *gradientController) tryAcquire(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.updateMinRTTOrLimitIfDue(now)
+	g.update(now)
 	if g.inFlightRequests >= math.Floor(g.concurrencyLimit) {
 		return false
 	}
@@ -100,38 +100,37 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 		g.latencies[rand.IntN(maxLatencySamples)] = now.Sub(start)
 	}
 	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
-		g.minRTT = g.latencyQuantileAndReset()
+		g.minRTT = g.takeQuantile()
 		g.measuringMinRTT, g.concurrencyLimit, g.nextLimitUpdateAt = false, g.limitBeforeMinRTTMeasurement,
 			now.Add(g.updateInterval)
 		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
 			time.Duration(rand.Float64()*g.minRTTIntervalJitter*float64(g.minRTTInterval)))
 	}
-	g.updateMinRTTOrLimitIfDue(now)
+	g.update(now)
 }
 
 // maxLatencySamples is the number of latency samples kept between two limit
 // updates. More samples would not improve the estimate.
 const maxLatencySamples = 10_000
 
-// updateMinRTTOrLimitIfDue starts a new measurement of the minimum round-trip
-// time, or recomputes the concurrency limit, if the time for either has been
-// reached.
-func (g *gradientController) updateMinRTTOrLimitIfDue(now time.Time) {
+// update starts a new measurement of the minimum round-trip time, or recomputes
+// the concurrency limit, if the time for either has been reached.
+func (g *gradientController) update(now time.Time) {
 	switch {
 	case g.measuringMinRTT:
 	case g.minRTTInterval > 0 && !now.Before(g.nextMinRTTMeasurement):
-		g.startMinRTTMeasurement(now)
+		g.measureMinRTT(now)
 	case !now.Before(g.nextLimitUpdateAt):
 		g.nextLimitUpdateAt = now.Add(g.updateInterval)
 		if len(g.latencies) > 0 {
-			g.updateLimit(now, g.latencyQuantileAndReset())
+			g.updateLimit(now, g.takeQuantile())
 		}
 	}
 }
 
-// latencyQuantileAndReset returns the configured quantile of the collected
-// latencies and discards the samples.
-func (g *gradientController) latencyQuantileAndReset() time.Duration {
+// takeQuantile returns the configured quantile of the collected latencies and
+// discards the samples.
+func (g *gradientController) takeQuantile() time.Duration {
 	slices.Sort(g.latencies)
 	d := g.latencies[min(int(g.latencyQuantile*float64(len(g.latencies))), len(g.latencies)-1)]
 	g.latencies = g.latencies[:0]
@@ -145,15 +144,15 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	limit := g.concurrencyLimit * slope
 	limit = math.Floor(min(max(limit+math.Sqrt(limit), g.minConcurrencyLimit), g.maxConcurrencyLimit))
 	if limit == g.minConcurrencyLimit && g.concurrencyLimit == g.minConcurrencyLimit {
-		g.intervalsAtMinConcurrency++
+		g.intervalsAtMin++
 	} else {
-		g.intervalsAtMinConcurrency = 0
+		g.intervalsAtMin = 0
 	}
 	g.concurrencyLimit = limit
 	// The measured minRTT may be wrong.
-	if g.intervalsAtMinConcurrency >= maxUpdatesAtMinConcurrency && g.minRTTInterval > 0 {
-		g.intervalsAtMinConcurrency = 0
-		g.startMinRTTMeasurement(now)
+	if g.intervalsAtMin >= maxUpdatesAtMinConcurrency && g.minRTTInterval > 0 {
+		g.intervalsAtMin = 0
+		g.measureMinRTT(now)
 	}
 }
 

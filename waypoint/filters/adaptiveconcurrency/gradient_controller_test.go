@@ -20,14 +20,14 @@ const filterConfig = `{"gradient_controller_config":{"concurrency_limit_params":
 // limit settles near that capacity and that excess requests are rejected.
 func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "a",
+		f := MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "a",
 			ParseJSON(t, &adaptivev3.AdaptiveConcurrency{}, filterConfig)).(*httpFilter)
 		slots := make(chan struct{}, 10)
 		served, rejected := 0, 0
 		request := func() {
 			x := New("GET", "/")
 			if f.Request(x) == filter.Stop {
-				if r := x.TakePendingLocalReply(); r.Status != 503 || r.ResponseCodeDetails != "reached_concurrency_limit" {
+				if r := x.TakeReply(); r.Status != 503 || r.Details != "reached_concurrency_limit" {
 					t.Errorf("reply = %+v, want 503 with reached_concurrency_limit", r)
 				}
 				rejected++
@@ -71,7 +71,7 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
 	g := newGradientController(gradientConfig{
-		fixedMinRTT: 10 * time.Millisecond, limitWhileMeasuringMinRTT: 3, minConcurrencyLimit: 3,
+		fixedMinRTT: 10 * time.Millisecond, samplingLimit: 3, minConcurrencyLimit: 3,
 		maxConcurrencyLimit: 50, updateInterval: time.Second,
 		latencyQuantile: 0.5, toleratedLatencyIncrease: 0.25,
 	}, now)

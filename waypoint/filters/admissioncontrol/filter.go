@@ -39,12 +39,12 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
 		func(
-			base string, name filter.ConfiguredFilterName, c *admissionv3.AdmissionControl,
+			base string, name filter.Named, c *admissionv3.AdmissionControl,
 		) (filter.HTTPFilter, error) {
 			return compile(base, name, c, stats)
 		})
@@ -63,7 +63,7 @@ const (
 var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	disabled bool
 	// httpSuccessRanges lists the HTTP statuses that count as successes. If it
 	// is empty, every status below 500 is a success.
@@ -78,11 +78,11 @@ type httpFilter struct {
 }
 
 func compile(
-	base string, name filter.ConfiguredFilterName, c *admissionv3.AdmissionControl, stats *metrics.Stats,
+	base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats,
 ) (filter.HTTPFilter, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		ConfiguredFilterName: name, disabled: !callout.IsRuntimeFeatureEnabled(c.GetEnabled()),
+		Named: name, disabled: !callout.FeatureEnabled(c.GetEnabled()),
 		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
@@ -110,19 +110,19 @@ func compile(
 	return f, nil
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.disabled {
 		return filter.Continue
 	}
 	if p := f.rejectionProbability(f.recentOutcomes.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejectedRequests.Inc()
 		return x.SendLocalReply(filter.Reply{Status: http.StatusServiceUnavailable,
-			ResponseCodeDetails: "denied_by_admission_control",
-			Cause:               failures.Dropped,
+			Details: "denied_by_admission_control",
+			Cause:   failures.Dropped,
 			Reason: "the service's success rate is too low, so filter " + f.Name() +
 				" rejects a percentage of requests"})
 	}
-	x.SetFilterPrivateData(f, true)
+	x.SetPrivateData(f, true)
 	return filter.Continue
 }
 
@@ -144,10 +144,10 @@ func (f *httpFilter) rejectionProbability(requests, successes float64, seconds f
 // a request without a response, which carries no information about the
 // service's health.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.FilterPrivateData(f) == nil {
+	if x.PrivateData(f) == nil {
 		return
 	}
-	x.SetFilterPrivateData(f, nil)
+	x.SetPrivateData(f, nil)
 	r := x.Record
 	if r.ResponseCode == 0 {
 		return

@@ -18,7 +18,7 @@ import (
 func buildFilter(t *testing.T, config string) *httpFilter {
 	c := ParseJSON(t, &admissionv3.AdmissionControl{}, `{"success_criteria":{}}`)
 	proto.Merge(c, ParseJSON(t, &admissionv3.AdmissionControl{}, config))
-	return MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "a", c).(*httpFilter)
+	return MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "a", c).(*httpFilter)
 }
 
 // TestRejectionProbability verifies that the rejection probability follows

@@ -33,11 +33,11 @@ import (
 	keyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/api_key_auth/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *keyv3.ApiKeyAuth) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTPFilter, error) {
 			s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 			counter := func(suffix string) *metrics.Counter {
 				return stats.EnvoyCounter(base + "api_key_auth." + suffix)
@@ -57,22 +57,22 @@ type authSettings struct {
 	// clientsByKeyHash maps the SHA-256 hash of each API key to the client's
 	// name. Hashing prevents the lookup time from revealing anything about the
 	// keys.
-	clientsByKeyHash       map[[sha256.Size]byte]string
-	keySources             []*keyv3.KeySource
-	clientForwardingConfig *keyv3.Forwarding
-	allowedClients         []string // if empty, the route allows all clients
+	clientsByKeyHash map[[sha256.Size]byte]string
+	keySources       []*keyv3.KeySource
+	forwarding       *keyv3.Forwarding
+	allowedClients   []string // if empty, the route allows all clients
 }
 
 func compile(
 	credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding,
 ) (*authSettings, error) {
-	s := &authSettings{keySources: keySources, clientForwardingConfig: forward}
+	s := &authSettings{keySources: keySources, forwarding: forward}
 	for i, p := range s.keySources {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
 			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
 		}
 	}
-	if h := strings.ToLower(s.clientForwardingConfig.GetHeader()); h != "" && !callout.CanSendHeader(h, "") {
+	if h := strings.ToLower(s.forwarding.GetHeader()); h != "" && !callout.CanSendHeader(h, "") {
 		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
 	}
 	for _, k := range credentials {
@@ -89,12 +89,12 @@ func compile(
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	settings                                                 *authSettings
 	allowedRequests, unauthorizedRequests, forbiddenRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
 	if routeSettings, ok := x.PerRouteFilterConfig(f.Name()).(*authSettings); ok {
 		if s.allowedClients = routeSettings.allowedClients; routeSettings.clientsByKeyHash != nil {
@@ -103,7 +103,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		if routeSettings.keySources != nil {
 			s.keySources = routeSettings.keySources
 		}
-		s.clientForwardingConfig = cmp.Or(routeSettings.clientForwardingConfig, s.clientForwardingConfig)
+		s.forwarding = cmp.Or(routeSettings.forwarding, s.forwarding)
 	}
 	key := ""
 	for i := 0; i < len(s.keySources) && key == ""; i++ {
@@ -122,26 +122,26 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
 		f.forbiddenRequests.Inc()
 		return x.SendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", ResponseCodeDetails: "client_not_allowed",
+			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed",
 			Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
 	f.allowedRequests.Inc()
-	if s.clientForwardingConfig.GetHideCredentials() {
+	if s.forwarding.GetHideCredentials() {
 		for _, p := range s.keySources {
 			removeAPIKey(x.Request, p)
 		}
 	}
-	if h := s.clientForwardingConfig.GetHeader(); h != "" {
-		x.Request.Fields.SetByLowercaseName(strings.ToLower(h), client)
+	if h := s.forwarding.GetHeader(); h != "" {
+		x.Request.Fields.SetByName(strings.ToLower(h), client)
 	}
 	return filter.Continue
 }
 
-func (f *httpFilter) deny(x *filter.Exchange, details string) filter.FilterChainAction {
+func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
 	f.unauthorizedRequests.Inc()
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "Client authentication failed.", ResponseCodeDetails: details,
+		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details,
 		Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
 	})
 }

@@ -38,16 +38,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTPFilter, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 			return nil, errors.New("allow_missing: requires emit_dynamic_metadata")
 		}
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			ConfiguredFilterName: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
+			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
 			authHeader:              cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
 			allowMissingCredentials: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
 			allowedRequests: stats.Counter("http.basic_auth.allowed"),
@@ -61,8 +61,8 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 
 // A userList holds the credentials of the users that may authenticate.
 type userList struct {
-	passwordHashes       map[string]string // base64 SHA-1 of each user's password
-	wwwAuthenticateRealm string            // if empty, the request URL is used
+	passwordHashes map[string]string // base64 SHA-1 of each user's password
+	realm          string            // if empty, the request URL is used
 }
 
 // parseUserList parses a user list in the format that htpasswd -s writes.
@@ -95,7 +95,7 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	usernameHeader, authHeader      string
 	allowMissingCredentials         bool
 	emitMetadata                    bool
@@ -103,11 +103,11 @@ type httpFilter struct {
 	allowedRequests, deniedRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	list := f.users
 	if routeUsers, ok := x.PerRouteFilterConfig(f.Name()).(*userList); ok {
 		list = &userList{
-			routeUsers.passwordHashes, cmp.Or(routeUsers.wwwAuthenticateRealm, f.users.wwwAuthenticateRealm),
+			routeUsers.passwordHashes, cmp.Or(routeUsers.realm, f.users.realm),
 		}
 	}
 	// Repeated headers are joined, because the upstream might otherwise trust a
@@ -132,7 +132,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return f.deny(x, list, "Invalid username/password combination.", "invalid_credential_for_basic_auth")
 	}
 	if f.usernameHeader != "" {
-		x.Request.Fields.SetByLowercaseName(f.usernameHeader, name)
+		x.Request.Fields.SetByName(f.usernameHeader, name)
 	}
 	if f.emitMetadata {
 		x.Metadata.SetString(f.Name(), "username", name)
@@ -151,9 +151,9 @@ func (u *userList) verifyPassword(name, password string) bool {
 // in the default realm. Envoy uses the same limit.
 const maxRealmPathLen = 256
 
-func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.FilterChainAction {
+func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.Action {
 	f.deniedRequests.Inc()
-	realm := list.wwwAuthenticateRealm
+	realm := list.realm
 	if realm == "" {
 		path := x.Request.Path
 		realm = x.Request.Scheme + "://" + x.Request.Authority + path[:min(len(path), maxRealmPathLen)]
@@ -161,7 +161,7 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 	// A quote would end the realm.
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`)
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, ResponseCodeDetails: details,
+		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
 		Cause: failures.BadRequest, Reason: reason,
 		Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
 	})

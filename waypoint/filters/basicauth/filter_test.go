@@ -52,15 +52,15 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := filtertest.MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "basic", config)
+			f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", config)
 			x := filtertest.New("GET", "/dashboard", "x-user: forged")
 			if c.authorization != "" {
-				x.Request.Fields.SetByLowercaseName("authorization", c.authorization)
+				x.Request.Fields.SetByName("authorization", c.authorization)
 			}
 			action := f.Request(x)
-			r := x.TakePendingLocalReply()
+			r := x.TakeReply()
 			if c.user == "" {
-				if action != filter.Stop || r.Status != 401 || r.ResponseCodeDetails != c.details ||
+				if action != filter.Stop || r.Status != 401 || r.Details != c.details ||
 					!strings.HasPrefix(r.Headers[1], `Basic realm="`) {
 					t.Errorf("action %v, reply %+v, want Stop and a 401 with %v and a Basic challenge",
 						action, r, c.details)
@@ -78,16 +78,16 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 // request without Basic credentials, which another filter may authenticate, but
 // still denies wrong credentials.
 func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{
+	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{
 		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,
 	})
-	for authorization, want := range map[string]filter.FilterChainAction{
+	for authorization, want := range map[string]filter.Action{
 		"": filter.Continue, "Bearer a": filter.Continue, basicAuthHeader("ann:secret"): filter.Continue,
 		basicAuthHeader("ann:x"): filter.Stop,
 	} {
 		x := filtertest.New("GET", "/")
 		if authorization != "" {
-			x.Request.Fields.SetByLowercaseName("authorization", authorization)
+			x.Request.Fields.SetByName("authorization", authorization)
 		}
 		if got := f.Request(x); got != want {
 			t.Errorf("Request() with authorization %q = %v, want %v", authorization, got, want)
@@ -117,11 +117,11 @@ func TestUserListValidation(t *testing.T) {
 // does not let a second, unchecked one through, and that quotes in the request
 // path cannot terminate the realm.
 func TestRepeatedHeaderAndRealmEscaping(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd)})
+	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd)})
 	x := filtertest.New("GET", `/?a="\`, "authorization: "+basicAuthHeader("ann:secret"),
 		"authorization: "+basicAuthHeader("root:"))
 	f.Request(x)
-	if r := x.TakePendingLocalReply(); r.Status != 401 || r.Headers[1] != `Basic realm="http://shop.example/?a=\"\\"` {
+	if r := x.TakeReply(); r.Status != 401 || r.Headers[1] != `Basic realm="http://shop.example/?a=\"\\"` {
 		t.Errorf("reply = %+v, want 401 with an escaped realm", r)
 	}
 }

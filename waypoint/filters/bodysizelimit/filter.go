@@ -23,20 +23,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the filter's compiler.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
-			return &httpFilter{ConfiguredFilterName: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
+		func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTPFilter, error) {
+			return &httpFilter{Named: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
 		})
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	maxBytes uint64
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
@@ -50,7 +50,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 }
 
 func (f *httpFilter) tooLargeReply(body string) filter.Reply {
-	r := callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s",
+	r := callout.TooLargeReply(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s",
 		f.maxBytes, f.Name()))
 	r.Body = body
 	return r

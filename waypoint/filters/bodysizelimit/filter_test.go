@@ -12,7 +12,7 @@ import (
 )
 
 func TestOversizedBodyIsRejected(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "limit",
+	f := filtertest.MustCompile(t, NewHTTPCompiler(), "limit",
 		filtertest.ParseJSON(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
 	for _, c := range []struct {
 		name, header string
@@ -27,7 +27,7 @@ func TestOversizedBodyIsRejected(t *testing.T) {
 		x := filtertest.New("POST", "/", c.header)
 		filtertest.GetFakeCallbacks(x).Body = []byte{}
 		f.Request(x)
-		got := x.TakePendingLocalReply().Status
+		got := x.TakeReply().Status
 		_, err := filtertest.RunBodyFilters(x, nil, c.chunks...)
 		if r, ok := errors.AsType[*filter.Reply](err); ok {
 			got = r.Status

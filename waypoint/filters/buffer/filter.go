@@ -32,10 +32,10 @@ type bodyLimit int
 // disabled.
 const bufferingDisabled bodyLimit = -1
 
-// NewHTTPFilterCompiler returns the filter's compiler.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
-		return &httpFilter{ConfiguredFilterName: name, maxBytes: configuredLimit(c)}, nil
+// NewHTTPCompiler returns the filter's compiler.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTPFilter, error) {
+		return &httpFilter{Named: name, maxBytes: configuredLimit(c)}, nil
 	})
 	return filter.WithPerRouteConfig(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
@@ -50,15 +50,15 @@ func configuredLimit(c *bufferv3.Buffer) bodyLimit {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	maxBytes bodyLimit
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	maxBytes := filter.PerRouteConfigOrDefault(x, f.Name(), f.maxBytes)
+	maxBytes := filter.PerRouteOr(x, f.Name(), f.maxBytes)
 	if maxBytes == bufferingDisabled {
 		return filter.Continue
 	}
@@ -68,7 +68,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	case err != nil:
 		return filter.Abandon
 	case !complete || len(body) > int(maxBytes):
-		return x.SendLocalReply(callout.PayloadTooLargeReply(
+		return x.SendLocalReply(callout.TooLargeReply(
 			fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", maxBytes)))
 	}
 	if !x.Request.Fields.Has(header.ContentLength) {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestBuffersBodyUpToLimit(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "limit",
+	f := filtertest.MustCompile(t, NewHTTPCompiler(), "limit",
 		filtertest.ParseJSON(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
 	wider := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
 	disabled := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
@@ -36,14 +36,14 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 				filtertest.GetFakeCallbacks(x).Body = []byte(c.body)
 			}
 			if c.route != nil {
-				config, err := NewHTTPFilterCompiler().NewPerRouteConfig(c.route)
+				config, err := NewHTTPCompiler().NewPerRouteConfig(c.route)
 				if err != nil {
 					t.Fatal(err)
 				}
 				filtertest.SetPerRouteConfig(x, config)
 			}
 			action := f.Request(x)
-			if r := x.TakePendingLocalReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
+			if r := x.TakeReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
 				t.Errorf("action %v, reply %+v, want status %v", action, r, c.status)
 			}
 			if c.length != "" && x.BodyLimit() > 10 {

@@ -43,7 +43,7 @@ func renderFilterMarkdownTables() string {
 	b.WriteString("| Filter | Configuration type | Per-route configuration |\n|---|---|---|\n")
 	for _, name := range configTypesSortedByFilterName(r.HTTP) {
 		perRoute := "no"
-		if c := r.HTTP[name]; c.NewPerRouteConfig != nil || c.NewPerRouteConfigAtLocation != nil {
+		if c := r.HTTP[name]; c.NewPerRouteConfig != nil || c.NewPerRouteAt != nil {
 			perRoute = "yes"
 		}
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterNameFromConfigType(name), name, perRoute)
@@ -64,7 +64,7 @@ func renderFilterMarkdownTables() string {
 		"\n## Supported listener filters\n\n`original_dst`, `http_inspector` and `tls_inspector` are supported.\n")
 
 	ignored := config.SafelyIgnoredExtensions()
-	for name, rule := range xdsfields.LoadFieldSupportTable().ExtensionTypeRules {
+	for name, rule := range xdsfields.Load().ExtensionTypeRules {
 		if rule.SupportLevel < xdsfields.FailClosed && strings.Contains(name, ".filters.") {
 			ignored[name] = rule.Reason
 		}

@@ -31,15 +31,15 @@ import (
 // e2e/parity/bodyfilters has more cases and compares them with Envoy.
 func TestSimpleRequestFilters(t *testing.T) {
 	stats := metrics.NewStats()
-	origin := MustCompile(t, csrf.NewHTTPFilterCompiler(stats), "a", proto.Message(ParseJSON(t, &csrfv3.CsrfPolicy{},
+	origin := MustCompile(t, csrf.NewHTTPCompiler(stats), "a", proto.Message(ParseJSON(t, &csrfv3.CsrfPolicy{},
 		`{"filter_enabled":{"default_value":{"numerator":100}},"additional_origins":[{"suffix":".example"}]}`)))
-	keys := MustCompile(t, apikeyauth.NewHTTPFilterCompiler(stats), "a", proto.Message(ParseJSON(t, &keyv3.ApiKeyAuth{},
+	keys := MustCompile(t, apikeyauth.NewHTTPCompiler(stats), "a", proto.Message(ParseJSON(t, &keyv3.ApiKeyAuth{},
 		`{"credentials":[{"key":"k","client":"ann"}],"key_sources":[{"header":"x-key"},{"query":"key"}],"forwarding":{"header":"x-out","hide_credentials":true}}`)))
-	set := MustCompile(t, setmetadata.NewHTTPFilterCompiler(stats), "a",
+	set := MustCompile(t, setmetadata.NewHTTPCompiler(stats), "a",
 		proto.Message(ParseJSON(t, &setv3.Config{}, `{"metadata":[{"metadata_namespace":"ns","value":{"a":"b"}}]}`)))
-	body := MustCompile(t, jsontometadata.NewHTTPFilterCompiler(stats), "a", proto.Message(ParseJSON(t, &jsonv3.JsonToMetadata{},
+	body := MustCompile(t, jsontometadata.NewHTTPCompiler(stats), "a", proto.Message(ParseJSON(t, &jsonv3.JsonToMetadata{},
 		`{"request_rules":{"rules":[{"selectors":[{"key":"a"},{"key":"b"}],"on_present":{"metadata_namespace":"ns","key":"c"},"on_missing":{"metadata_namespace":"ns","key":"c","value":"none"}}]}}`)))
-	tags := MustCompile(t, iptagging.NewHTTPFilterCompiler(stats), "a", proto.Message(ParseJSON(t, &tagsv3.IPTagging{},
+	tags := MustCompile(t, iptagging.NewHTTPCompiler(stats), "a", proto.Message(ParseJSON(t, &tagsv3.IPTagging{},
 		`{"ip_tags":[{"ip_tag_name":"near","ip_list":[{"address_prefix":"10.0.0.0","prefix_len":8}]}],"ip_tag_header":{"header":"x-out"}}`)))
 	for _, test := range []struct {
 		f      filter.HTTPFilter
@@ -73,7 +73,7 @@ func TestSimpleRequestFilters(t *testing.T) {
 			GetFakeCallbacks(x).Body = []byte(test.body)
 		}
 		test.f.Request(x)
-		r := x.TakePendingLocalReply()
+		r := x.TakeReply()
 		got := fmt.Sprint(r.Status)
 		if out, ok := x.Request.Get("x-out"); ok && r.Status == 0 {
 			got += " " + out

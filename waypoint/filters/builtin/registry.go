@@ -95,8 +95,7 @@ type Dependencies struct {
 	NodeClusterName string
 	OutageTracker   *callout.OutageTracker
 	Log             *slog.Logger
-	// MemoryBudget limits the memory that filters hold. See
-	// [deps.FilterDependencies].
+	// MemoryBudget limits the memory that filters hold. See [deps.Deps].
 	MemoryBudget *h2.MemoryBudget
 	// WasmOptions holds the options for Wasm plugins that the other fields do
 	// not cover.
@@ -120,11 +119,11 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 		Stats: d.Stats, AuditWriter: d.AuditLogWriter, DecisionMetrics: d.AuthzDecisionMetrics,
 		DenialLogger: d.DenialLogger,
 	}
-	deps := deps.FilterDependencies{
+	deps := deps.Deps{
 		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName},
-		Clusters:               d.Clusters,
-		ExternalServiceOutages: d.OutageTracker,
-		AuthzDecisionMetrics:   d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
+		Clusters:             d.Clusters,
+		Outages:              d.OutageTracker,
+		AuthzDecisionMetrics: d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
 		MemoryBudget: d.MemoryBudget, Log: d.Log,
 	}
 	peers := peermetadata.Options{LookupPeer: d.LookupPeer, LocalNetworkName: d.Network, LocalBaggageHeader: d.Baggage}
@@ -133,48 +132,48 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	}
 	return filter.CompilerRegistry{
 		HTTP: map[string]filter.ConfigCompiler[filter.HTTPFilter]{
-			"envoy.extensions.filters.http.rbac.v3.RBAC": rbac.NewHTTPFilterCompiler(policy),
-			"envoy.extensions.filters.http.set_filter_state.v3.Config": setfilterstate.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.rbac.v3.RBAC": rbac.NewHTTPCompiler(policy),
+			"envoy.extensions.filters.http.set_filter_state.v3.Config": setfilterstate.NewHTTPCompiler(
 				d.FormatOptions),
-			"io.istio.http.peer_metadata.Config":                                       peermetadata.NewHTTPFilterCompiler(peers),
-			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.compressor.v3.Compressor": compressor.NewHTTPFilterCompiler(
+			"io.istio.http.peer_metadata.Config":                                       peermetadata.NewHTTPCompiler(peers),
+			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.compressor.v3.Compressor": compressor.NewHTTPCompiler(
 				compressor.Options{Stats: d.Stats, Libraries: d.CompressionLibraries}),
-			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.decompressor.v3.Decompressor": decompressor.NewHTTPCompiler(
 				decompression),
-			"envoy.extensions.filters.http.fault.v3.HTTPFault": fault.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.cors.v3.Cors":       cors.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation": headermutation.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.fault.v3.HTTPFault": fault.NewHTTPCompiler(d.Stats),
+			"envoy.extensions.filters.http.cors.v3.Cors":       cors.NewHTTPCompiler(d.Stats),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation": headermutation.NewHTTPCompiler(
 				d.FormatOptions),
-			"envoy.extensions.filters.http.header_to_metadata.v3.Config":     headertometadata.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.buffer.v3.Buffer":                 buffer.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit": bodysizelimit.NewHTTPFilterCompiler(),
-			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth": basicauth.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.header_to_metadata.v3.Config":     headertometadata.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.buffer.v3.Buffer":                 buffer.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit": bodysizelimit.NewHTTPCompiler(),
+			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth": basicauth.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth": apikeyauth.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth": apikeyauth.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy": csrf.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.set_metadata.v3.Config": setmetadata.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy": csrf.NewHTTPCompiler(d.Stats),
+			"envoy.extensions.filters.http.set_metadata.v3.Config": setmetadata.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata": jsontometadata.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata": jsontometadata.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging": iptagging.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging": iptagging.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.lua.v3.Lua": lua.NewHTTPFilterCompiler(deps),
-			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit": localratelimit.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.lua.v3.Lua": lua.NewHTTPCompiler(deps),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit": localratelimit.NewHTTPCompiler(
 				deps),
-			"envoy.extensions.filters.http.ratelimit.v3.RateLimit": ratelimit.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit": ratelimit.NewHTTPCompiler(
 				deps),
-			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                 extauthz.NewHTTPFilterCompiler(deps),
-			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl": admissioncontrol.NewHTTPFilterCompiler(d.Stats),
-			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.NewHTTPFilterCompiler(
+			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                 extauthz.NewHTTPCompiler(deps),
+			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl": admissioncontrol.NewHTTPCompiler(d.Stats),
+			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.NewHTTPCompiler(
 				d.Stats),
-			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":  extproc.NewHTTPFilterCompiler(deps),
-			"envoy.extensions.filters.http.wasm.v3.Wasm":                   wasm.NewHTTPFilterCompiler(d.wasmOptions()),
-			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.NewHTTPFilterCompiler(deps),
-			"stats.PluginConfig": stats.NewHTTPFilterCompiler(d.MeshMetrics),
+			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":  extproc.NewHTTPCompiler(deps),
+			"envoy.extensions.filters.http.wasm.v3.Wasm":                   wasm.NewHTTPCompiler(d.wasmOptions()),
+			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.NewHTTPCompiler(deps),
+			"stats.PluginConfig": stats.NewHTTPCompiler(d.MeshMetrics),
 		},
 		Network: map[string]filter.ConfigCompiler[filter.NetworkFilter]{
 			"envoy.extensions.filters.network.rbac.v3.RBAC": rbac.NewNetworkFilterCompiler(

@@ -88,7 +88,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
 	for _, n := range report.Notes {
-		t.Errorf("unexpected warning about %s: %s", n.ResourceKindAndName, n.Text)
+		t.Errorf("unexpected warning about %s: %s", n.Resource, n.Text)
 	}
 	outerChain := p.Listeners[0].Chain
 	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
@@ -110,7 +110,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 			}
 		}
 		c := &filter.Conn{ID: 1, ClientWorkload: connCopy.ClientWorkload}
-		x.State.CopyEntriesForUpstreamConn(nil, &c.FilterState)
+		x.State.ForUpstream(nil, &c.FilterState)
 		local, _ := c.FilterState.Get(filter.OriginalDstLocalKey)
 		remote, _ := c.FilterState.Get(filter.OriginalDstRemoteKey)
 		c.LocalAddr, c.RemoteAddr = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
@@ -142,7 +142,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		got := ""
 		for _, f := range chain.HTTP.Filters {
 			if f.Request(x) == filter.Stop {
-				got = x.TakePendingLocalReply().ResponseCodeDetails
+				got = x.TakeReply().Details
 				x.Record.ResponseCode = 403
 				break
 			}

@@ -26,8 +26,8 @@ func TestWrongConfigTypeIsRejected(t *testing.T) {
 				t.Errorf("%s: compiling a Duration as the per-route config = %v, %v, want an error", url, f, err)
 			}
 		}
-		if c.NewPerRouteConfigAtLocation != nil {
-			if f, err := c.NewPerRouteConfigAtLocation("place", foreign); err == nil {
+		if c.NewPerRouteAt != nil {
+			if f, err := c.NewPerRouteAt("place", foreign); err == nil {
 				t.Errorf("%s: compiling a Duration as the per-route config = %v, %v, want an error", url, f, err)
 			}
 		}

@@ -56,13 +56,12 @@ type Limit struct {
 // holds the parsed settings of a [Limit], its token buckets and its counter.
 type compiledLimit struct {
 	name, summary string
-	// keyForReusingBuckets is equal for limits that can share their buckets
-	// across a push.
-	keyForReusingBuckets string
-	rate                 bucketRate
-	groupBy              requestGroupingRule
-	dryRun               bool
-	matchConditions      authz.Chain // denies the requests that the limit applies to; nil for all
+	// reuseKey is equal for limits that can share their buckets across a push.
+	reuseKey        string
+	rate            bucketRate
+	groupBy         requestGroupingRule
+	dryRun          bool
+	matchConditions authz.Chain // denies the requests that the limit applies to; nil for all
 
 	tokenBuckets  *tokenBucketTable
 	maxBuckets    int
@@ -132,7 +131,7 @@ func (spec Limit) compile(namespace string) (*compiledLimit, error) {
 		return nil, err
 	}
 	conditions, err := json.Marshal(spec.RequestMatch)
-	l.keyForReusingBuckets = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
+	l.reuseKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

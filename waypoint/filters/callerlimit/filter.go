@@ -39,13 +39,13 @@ type RateLimiterStore struct {
 	// 1 GiB is assumed. Set it before the store is used.
 	MemoryLimit func() int64
 
-	eventLog  *eventlog.RateLimitedLog
+	eventLog  *eventlog.Log
 	startTime time.Time
 	hashSeed  maphash.Seed // random, so that a client cannot construct colliding keys
 
-	locksByPluginName        filter.WeakPointerMap[string, sync.Mutex]
-	bucketTables             filter.WeakPointerMap[rateLimitIdentity, tokenBucketTable]
-	overLimitRequestCounters filter.WeakPointerMap[LimitExceededMetricLabels, atomic.Uint64]
+	locksByPluginName        filter.WeakMap[string, sync.Mutex]
+	bucketTables             filter.WeakMap[rateLimitIdentity, tokenBucketTable]
+	overLimitRequestCounters filter.WeakMap[LimitExceededMetricLabels, atomic.Uint64]
 }
 
 // A rateLimitIdentity identifies the token buckets of one rate limit, so that
@@ -65,7 +65,7 @@ type LimitExceededMetricLabels struct {
 
 // NewRegistry returns an empty [RateLimiterStore]. Requests that exceed a limit
 // in dry-run mode are logged to the given event log.
-func NewRegistry(events *eventlog.RateLimitedLog) *RateLimiterStore {
+func NewRegistry(events *eventlog.Log) *RateLimiterStore {
 	return &RateLimiterStore{eventLog: events, startTime: time.Now(), hashSeed: maphash.MakeSeed()}
 }
 
@@ -86,16 +86,16 @@ func (r *RateLimiterStore) NewExtensionForPlugin(plugin string) extend.Extension
 		namespace, _, _ := strings.Cut(plugin, ".")
 		limits, _ := c.compile(namespace) // Validate has succeeded.
 		l := &rateLimitEnforcer{
-			registry: r, pluginName: plugin, limits: limits, mu: getOrCreateCachedValue(&r.locksByPluginName, plugin),
+			registry: r, pluginName: plugin, limits: limits, mu: cached(&r.locksByPluginName, plugin),
 		}
 		seen := map[string]int{}
 		for _, limit := range limits {
 			limit.maxBuckets = r.maxBuckets(limit, limits)
-			limit.tokenBuckets = getOrCreateCachedValue(&r.bucketTables,
-				rateLimitIdentity{plugin, limit.keyForReusingBuckets, seen[limit.keyForReusingBuckets]})
-			limit.exceededCount = getOrCreateCachedValue(&r.overLimitRequestCounters,
+			limit.tokenBuckets = cached(&r.bucketTables,
+				rateLimitIdentity{plugin, limit.reuseKey, seen[limit.reuseKey]})
+			limit.exceededCount = cached(&r.overLimitRequestCounters,
 				LimitExceededMetricLabels{plugin, limit.name, limit.dryRun})
-			seen[limit.keyForReusingBuckets]++
+			seen[limit.reuseKey]++
 		}
 		return extend.Hooks{Request: l.onRequest}
 	})
@@ -120,7 +120,7 @@ func (r *RateLimiterStore) maxBuckets(limit *compiledLimit, all []*compiledLimit
 	return max(int(memory/memoryPerBucket)/shares, minTokenBuckets)
 }
 
-func getOrCreateCachedValue[K comparable, V any](s *filter.WeakPointerMap[K, V], key K) *V {
+func cached[K comparable, V any](s *filter.WeakMap[K, V], key K) *V {
 	v, _ := s.GetOrCreate(key, func() (*V, error) { return new(V), nil })
 	return v
 }
@@ -139,9 +139,9 @@ type rateLimitEnforcer struct {
 // with the token bucket to take a token from. It also holds the time until that
 // bucket has a token.
 type applicableRateLimit struct {
-	limitConfig             *compiledLimit
-	tokenBucketKey          bucketKey
-	timeUntilTokenAvailable time.Duration // until the bucket has a token; zero if it has one now
+	limitConfig    *compiledLimit
+	tokenBucketKey bucketKey
+	retryAfter     time.Duration // until the bucket has a token; zero if it has one now
 }
 
 func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
@@ -163,14 +163,14 @@ func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 			if !ok {
 				break
 			}
-			key := bucketKey{tokenBucketID: l.hashBucketID(service, scope, value), clientAndServiceHash: owner}
+			key := bucketKey{tokenBucketID: l.hashBucketID(service, scope, value), owner: owner}
 			charge := applicableRateLimit{limitConfig: limit, tokenBucketKey: key}
 			if value != "" && !slices.Contains(charges[first:], charge) {
 				charges = append(charges, charge)
 			}
 		}
 		if len(charges) == first { // a request without a value is limited by client
-			key := bucketKey{tokenBucketID: owner, clientAndServiceHash: owner}
+			key := bucketKey{tokenBucketID: owner, owner: owner}
 			charges = append(charges, applicableRateLimit{limitConfig: limit, tokenBucketKey: key})
 		}
 	}
@@ -182,7 +182,7 @@ func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 	}
 	var counted *compiledLimit // a limit's charges are adjacent
 	for _, c := range charges {
-		if c.timeUntilTokenAvailable > 0 && (longest == nil || !c.limitConfig.dryRun) && c.limitConfig != counted {
+		if c.retryAfter > 0 && (longest == nil || !c.limitConfig.dryRun) && c.limitConfig != counted {
 			counted = c.limitConfig
 			c.limitConfig.exceededCount.Add(1)
 			if c.limitConfig.dryRun {
@@ -193,7 +193,7 @@ func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 	if longest == nil {
 		return nil
 	}
-	seconds := (longest.timeUntilTokenAvailable + time.Second - 1) / time.Second
+	seconds := (longest.retryAfter + time.Second - 1) / time.Second
 	return &extend.Reply{
 		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
 		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
@@ -230,14 +230,14 @@ func (l *rateLimitEnforcer) takeTokens(
 		c := &charges[i]
 		limit := c.limitConfig
 		wait, hasRoom := limit.tokenBuckets.waitTime(c.tokenBucketKey, limit.rate, limit.maxBuckets, now)
-		c.timeUntilTokenAvailable = wait
+		c.retryAfter = wait
 		switch {
 		case wait == 0 && hasRoom:
 		case limit.dryRun:
 			dryRunExceeded = true
 		case !hasRoom:
 			full = limit
-		case longest == nil || wait > longest.timeUntilTokenAvailable:
+		case longest == nil || wait > longest.retryAfter:
 			longest = c
 		}
 	}
@@ -260,20 +260,20 @@ func (l *rateLimitEnforcer) formatLimitExceededMessage(limit *compiledLimit, r *
 }
 
 func (l *rateLimitEnforcer) logDryRun(limit *compiledLimit, r *extend.Request, service string) {
-	kind := eventlog.EventGroupKey{
-		Cause: "rate limit dry run", AffectedResourceOrClient: service, Route: l.pluginName + " " + limit.name,
+	kind := eventlog.Key{
+		Cause: "rate limit dry run", Subject: service, Route: l.pluginName + " " + limit.name,
 	}
 	if example := l.registry.eventLog.CountEvent(kind); example != nil {
-		example.EnqueueEventForLogging(dryRunRejectionLogEvent{
+		example.Enqueue(dryRunEvent{
 			strings.Clone(service), l.formatLimitExceededMessage(limit, r),
 		})
 	}
 }
 
-type dryRunRejectionLogEvent struct{ service, reason string }
+type dryRunEvent struct{ service, reason string }
 
 // LogLine implements [eventlog.LoggableEvent].
-func (e dryRunRejectionLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
+func (e dryRunEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
 		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}
 }

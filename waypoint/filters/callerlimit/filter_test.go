@@ -58,11 +58,11 @@ func newRequest(spec string) *filter.Exchange {
 	}
 	x := filtertest.New(method, path)
 	if user, ok := values["user"]; ok {
-		x.Request.Fields.SetByLowercaseName("x-user", user)
-		x.Request.Fields.SetByLowercaseName("x-api-key", user)
+		x.Request.Fields.SetByName("x-user", user)
+		x.Request.Fields.SetByName("x-api-key", user)
 	}
 	x.Record.PeerPrincipal = "spiffe://cluster.local/ns/" + strings.Replace(values["as"], "/", "/sa/", 1)
-	x.Conn.FilterState.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotSharedWithUpstream)
+	x.Conn.FilterState.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotShared)
 	x.Record.FilterChain = "inbound-vip|" + values["port"] + "|http|" + values["to"]
 	if issuer, subject, ok := strings.Cut(values["jwt"], "/"); ok {
 		claims, _ := structpb.NewValue(map[string]any{
@@ -80,7 +80,7 @@ func sendRequest(f filter.HTTPFilter, spec string) string {
 	if f.Request(x) == filter.Continue {
 		return "ok"
 	}
-	return x.TakePendingLocalReply().Headers[1]
+	return x.TakeReply().Headers[1]
 }
 
 // TestRateLimitsAllowAndRejectRequests runs scripted scenarios. Each step is
@@ -162,7 +162,7 @@ func TestRejectionNamesClientAndLimit(t *testing.T) {
 		f, x := mustCompile(t, newRegistry(), "limits: ["+config+"]"), newRequest("user=ann")
 		f.Request(x)
 		f.Request(x)
-		r := x.TakePendingLocalReply()
+		r := x.TakeReply()
 		code, _ := r.GRPCStatus.Code()
 		if r.Status != 429 || code != 8 || r.ResponseFlag != telemetry.FlagRateLimited ||
 			r.Cause != failures.RateLimited ||

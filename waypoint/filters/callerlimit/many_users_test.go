@@ -22,7 +22,7 @@ func TestFirstRequestOfVerifiedUserIsAllowed(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			x := newRequest(fmt.Sprintf("as=istio-system/ingress jwt=login/user%d user=%[1]d", user))
 			if f.Request(x) != filter.Continue {
-				t.Fatalf("the first request of user %d got %+v, want it allowed", user, x.TakePendingLocalReply())
+				t.Fatalf("the first request of user %d got %+v, want it allowed", user, x.TakeReply())
 			}
 		}
 	})
@@ -60,9 +60,9 @@ func TestRepeatedHeaderDoesNotEscapeLimit(t *testing.T) {
 func sendNewUsers(f filter.HTTPFilter, n int) (int, filter.Reply) {
 	x := newRequest("as=istio-system/ingress")
 	for i := range n {
-		x.Request.Fields.SetByLowercaseName("x-user", strconv.Itoa(i))
+		x.Request.Fields.SetByName("x-user", strconv.Itoa(i))
 		if f.Request(x) != filter.Continue {
-			return i, x.TakePendingLocalReply()
+			return i, x.TakeReply()
 		}
 	}
 	return n, filter.Reply{}

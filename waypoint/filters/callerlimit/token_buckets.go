@@ -32,9 +32,9 @@ type bucketRate struct {
 // so its size does not depend on the data that the client sends.
 type bucketKey struct {
 	tokenBucketID uint64
-	// clientAndServiceHash identifies the client and the Service of the
-	// request. It is also the ID of that client's own bucket.
-	clientAndServiceHash uint64
+	// owner identifies the client and the Service of the request. It is also
+	// the ID of that client's own bucket.
+	owner uint64
 }
 
 // A tokenBucket is a token bucket, represented by the time at which it will be
@@ -52,8 +52,8 @@ type tokenBucket struct {
 // equivalent to a new one. It never removes any other bucket, so a client cannot
 // reset a bucket by forcing it out.
 type tokenBucketTable struct {
-	buckets                map[uint64]tokenBucket
-	bucketCountByOwnerHash map[uint64]int
+	buckets     map[uint64]tokenBucket
+	ownerCounts map[uint64]int
 
 	lastSweep          time.Duration
 	nextSweepThreshold int // the number of buckets at which the next sweep is worthwhile
@@ -68,15 +68,15 @@ func (t *tokenBucketTable) waitTime(
 	if b, ok := t.buckets[key.tokenBucketID]; ok {
 		return max(b.fullyRefilledAt-now-time.Duration(r.burst-1)*r.tokenInterval, 0), true
 	}
-	worthwhile := !t.hasRoom(key.clientAndServiceHash, capacity) || len(t.buckets) >= t.nextSweepThreshold
+	worthwhile := !t.hasRoom(key.owner, capacity) || len(t.buckets) >= t.nextSweepThreshold
 	if worthwhile && now-t.lastSweep >= fullBucketSweepInterval {
 		t.evictRefilledBuckets(now)
 	}
-	return 0, t.hasRoom(key.clientAndServiceHash, capacity)
+	return 0, t.hasRoom(key.owner, capacity)
 }
 
 func (t *tokenBucketTable) hasRoom(owner uint64, capacity int) bool {
-	return t.bucketCountByOwnerHash[owner] < ownedPerFreeBucket*(capacity-len(t.buckets))
+	return t.ownerCounts[owner] < ownedPerFreeBucket*(capacity-len(t.buckets))
 }
 
 // evictRefilledBuckets removes the token buckets that have completely refilled,
@@ -87,8 +87,8 @@ func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.bucketCountByOwnerHash[b.ownerHash]--; t.bucketCountByOwnerHash[b.ownerHash] == 0 {
-			delete(t.bucketCountByOwnerHash, b.ownerHash)
+		if t.ownerCounts[b.ownerHash]--; t.ownerCounts[b.ownerHash] == 0 {
+			delete(t.ownerCounts, b.ownerHash)
 		}
 	}
 	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
@@ -100,10 +100,10 @@ func (t *tokenBucketTable) takeToken(key bucketKey, r bucketRate, now time.Durat
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		if t.buckets == nil {
-			t.buckets, t.bucketCountByOwnerHash = map[uint64]tokenBucket{}, map[uint64]int{}
+			t.buckets, t.ownerCounts = map[uint64]tokenBucket{}, map[uint64]int{}
 		}
-		b.ownerHash = key.clientAndServiceHash
-		t.bucketCountByOwnerHash[key.clientAndServiceHash]++
+		b.ownerHash = key.owner
+		t.ownerCounts[key.owner]++
 	}
 	b.fullyRefilledAt = max(b.fullyRefilledAt, now) + r.tokenInterval
 	t.buckets[key.tokenBucketID] = b

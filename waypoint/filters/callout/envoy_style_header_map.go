@@ -16,9 +16,9 @@ type HeaderView struct {
 	// If Fields is nil, there are no headers, and only Lines and Get may be
 	// called.
 	Fields *header.Fields
-	// AllowContentLengthChange allows changes to content-length, although it is
-	// a framing header.
-	AllowContentLengthChange bool
+	// AllowLengthChange allows changes to content-length, although it is a
+	// framing header.
+	AllowLengthChange bool
 }
 
 // NewHeaderView returns a view of the headers in h. If h is nil, the view is
@@ -91,7 +91,7 @@ func (v HeaderView) Get(name string, i int) (string, bool) {
 func (v HeaderView) JoinedValues(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
-		return v.Fields.GetCommaJoinedValues(name)
+		return v.Fields.Joined(name)
 	case name == ":status", name == transferEncodingHeader:
 		return v.Get(name, 0)
 	}
@@ -132,7 +132,7 @@ func (v HeaderView) Set(name, value string, add bool) HeaderMutationResult {
 	case add:
 		v.Fields.Append(name, value)
 	default:
-		v.Fields.SetByLowercaseName(name, value)
+		v.Fields.SetByName(name, value)
 	}
 	return SetHeaderOK
 }
@@ -149,5 +149,5 @@ func (v HeaderView) Del(name string) {
 }
 
 func (v HeaderView) isProtectedHeader(name string) bool {
-	return IsFramingHeader(name) && (name != "content-length" || !v.AllowContentLengthChange)
+	return IsFramingHeader(name) && (name != "content-length" || !v.AllowLengthChange)
 }

@@ -13,7 +13,7 @@ func TestHeaderViewSet(t *testing.T) {
 	request := func() HeaderView { return NewHeaderView(&message.Head{Method: "GET"}) }
 	response := func() HeaderView { return NewHeaderView(&message.Head{Status: 200}) }
 	trailers := func() HeaderView { return HeaderView{Fields: &header.Fields{}} }
-	withLength := func() HeaderView { return HeaderView{Fields: &header.Fields{}, AllowContentLengthChange: true} }
+	withLength := func() HeaderView { return HeaderView{Fields: &header.Fields{}, AllowLengthChange: true} }
 	for _, c := range []struct {
 		of          func() HeaderView
 		name, value string

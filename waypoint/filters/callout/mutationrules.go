@@ -12,7 +12,7 @@ import (
 // (HeaderMutationRules). A nil value allows all changes. MutationRules are
 // immutable.
 type MutationRules struct {
-	allowedHeaderPattern, disallowedHeaderPattern *regexp.Regexp
+	allow, disallow *regexp.Regexp
 
 	disallowAll, disallowSystemHeaders, allowRoutingHeaders, allowEnvoyHeaders, disallowIsError bool
 }
@@ -31,8 +31,8 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 		name, text string
 		to         **regexp.Regexp
 	}{
-		{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allowedHeaderPattern},
-		{"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallowedHeaderPattern},
+		{"allow_expression", c.GetAllowExpression().GetRegex(), &r.allow},
+		{"disallow_expression", c.GetDisallowExpression().GetRegex(), &r.disallow},
 	} {
 		if e.text == "" {
 			continue
@@ -57,9 +57,8 @@ func (r *MutationRules) AllowsHeaderChange(name string, remove bool) (bool, erro
 	ok := false
 	system := strings.HasPrefix(name, ":")
 	switch {
-	case remove && (system || name == "host"),
-		r.disallowedHeaderPattern != nil && r.disallowedHeaderPattern.MatchString(name):
-	case r.allowedHeaderPattern != nil && r.allowedHeaderPattern.MatchString(name):
+	case remove && (system || name == "host"), r.disallow != nil && r.disallow.MatchString(name):
+	case r.allow != nil && r.allow.MatchString(name):
 		ok = true
 	case r.disallowAll, r.disallowSystemHeaders && system, !r.allowEnvoyHeaders && strings.HasPrefix(name, "x-envoy"):
 	default:

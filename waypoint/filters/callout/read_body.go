@@ -18,7 +18,7 @@ import (
 // Any action other than Continue means that the request has failed. A filter's
 // Request method must then return that action. A filter's Response method must
 // just return.
-func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.FilterChainAction) {
+func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
 	switch {
@@ -32,7 +32,7 @@ func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.FilterChai
 
 // HandleReadError ends a request after ReadBody has returned err. It returns
 // the action that the filter must return.
-func HandleReadError(x *filter.Exchange, err error) filter.FilterChainAction {
+func HandleReadError(x *filter.Exchange, err error) filter.Action {
 	// For a request, the exchange replies.
 	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil {
 		return x.SendLocalReply(NoMemoryReply(err.Error()))
@@ -46,14 +46,14 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
 		"(per_connection_buffer_limit_bytes or the buffer filter)"
 	if !response {
-		r := PayloadTooLargeReply(fmt.Sprintf(format, reader, "request", limit))
+		r := TooLargeReply(fmt.Sprintf(format, reader, "request", limit))
 		r.Cause = failures.FilterFailed // the request itself is valid
 		return r
 	}
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: "Internal Server Error",
-		ResponseCodeDetails: "response_payload_too_large",
-		Cause:               failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
+		Details: "response_payload_too_large",
+		Cause:   failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
 	}
 }
 
@@ -61,7 +61,7 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 // memory budget. reason is written to the failure log.
 func NoMemoryReply(reason string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusServiceUnavailable, Body: "overload", ResponseCodeDetails: "overload",
+		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
 		ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Reason: reason,
 	}
 }

@@ -32,7 +32,7 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 				x.Response = &message.Head{Status: 200}
 			}
 			body, action := callout.ReadWholeBody(x, "a test")
-			status := x.TakePendingLocalReply().Status
+			status := x.TakeReply().Status
 			if ok := action == filter.Continue && len(body) == c.size; status != c.status || ok != (c.status == 0) {
 				t.Errorf("got %d bytes, action %v, status %d; want status %d", len(body), action, status, c.status)
 			}
@@ -43,7 +43,7 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 func TestReadWholeBodyReplies503WhenOutOfMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	x.Response, filtertest.GetFakeCallbacks(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
-	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakePendingLocalReply().Status != 503 {
+	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
 		t.Errorf("action %v, want a 503 reply", action)
 	}
 }

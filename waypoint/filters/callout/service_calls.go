@@ -87,13 +87,13 @@ func SelectMetadata(namespaces []string, find func(namespace string) *structpb.S
 	return out
 }
 
-// PayloadTooLargeReply returns the 413 reply for a request whose body exceeds a
-// limit. reason is written to the failure log.
-func PayloadTooLargeReply(reason string) filter.Reply {
+// TooLargeReply returns the 413 reply for a request whose body exceeds a limit.
+// reason is written to the failure log.
+func TooLargeReply(reason string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large",
-		ResponseCodeDetails: "request_payload_too_large",
-		Cause:               failures.BadRequest, Reason: reason,
+		Details: "request_payload_too_large",
+		Cause:   failures.BadRequest, Reason: reason,
 	}
 }
 
@@ -103,10 +103,9 @@ type RequestFraction struct{ Numerator, Denominator uint64 }
 // HundredPercent is the [RequestFraction] that selects every request.
 var HundredPercent = RequestFraction{100, 100}
 
-// ParseRuntimeFractionalPercent returns the default value of f, or fallback if
-// f is nil. The runtime key is ignored, because this proxy has no runtime
-// layer.
-func ParseRuntimeFractionalPercent(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
+// RuntimeFraction returns the default value of f, or fallback if f is nil. The
+// runtime key is ignored, because this proxy has no runtime layer.
+func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback RequestFraction) RequestFraction {
 	if f == nil {
 		return fallback
 	}
@@ -131,9 +130,8 @@ func (s RequestFraction) SampleWithRand(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }
 
-// IsRuntimeFeatureEnabled returns the default value of the feature flag f, or
-// true if f is nil. The runtime key is ignored, because this proxy has no
-// runtime layer.
-func IsRuntimeFeatureEnabled(f *corev3.RuntimeFeatureFlag) bool {
+// FeatureEnabled returns the default value of the feature flag f, or true if f
+// is nil. The runtime key is ignored, because this proxy has no runtime layer.
+func FeatureEnabled(f *corev3.RuntimeFeatureFlag) bool {
 	return f == nil || f.GetDefaultValue().GetValue()
 }

@@ -22,8 +22,8 @@ type CompressionLibrary struct {
 	// library's name within counter names.
 	Encoding, StatName string
 	// Compile compiles the library's configuration. It reports the fields that
-	// it ignores in [CompiledLibraryConfig.IgnoredSettingWarnings].
-	Compile func(config proto.Message) (CompiledLibraryConfig, error)
+	// it ignores in [Library.Warnings].
+	Compile func(config proto.Message) (Library, error)
 	// OpenDecoder is used by the decompressor filter. It may be nil.
 	OpenDecoder DecoderOpener
 }
@@ -34,16 +34,15 @@ type CompressionLibrary struct {
 // reserve again with the difference, which can be negative.
 type DecoderOpener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
-// CompiledLibraryConfig is the compiled configuration of a
-// [CompressionLibrary].
-type CompiledLibraryConfig struct {
+// Library is the compiled configuration of a [CompressionLibrary].
+type Library struct {
 	// NewWriter returns a Writer that writes compressed data to w. It must be
 	// safe for concurrent use.
 	NewWriter func(w io.Writer) Writer
 	// WriterMemoryBytes is the maximum number of bytes that a Writer retains
 	// between two calls.
-	WriterMemoryBytes      int
-	IgnoredSettingWarnings []string
+	WriterMemoryBytes int
+	Warnings          []string
 }
 
 // A Writer compresses the data that is written to it.
@@ -93,7 +92,7 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*pooledCompresso
 	}
 	k := &pooledCompressor{
 		encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.WriterMemoryBytes,
-		ignoredSettingWarnings: s.IgnoredSettingWarnings,
+		ignoredSettingWarnings: s.Warnings,
 	}
 	k.encoderPool.New = func() any {
 		e := &encoder{}

@@ -13,10 +13,10 @@ import (
 // An encodingNegotiation is the per-request state that all compressor filters
 // in a chain share to decide which of them compresses the response.
 type encodingNegotiation struct {
-	candidateCompressors []candidateCompressor // in filter chain order
-	encodingSelected     bool
-	encoding             string
-	outcome              encodingNegotiationResult
+	candidates       []candidateCompressor // in filter chain order
+	encodingSelected bool
+	encoding         string
+	outcome          encodingNegotiationResult
 }
 
 // A candidateCompressor is the per-request state of a compressor filter that
@@ -65,43 +65,43 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 var encodingNegotiationPool = sync.Pool{New: func() any { return new(encodingNegotiation) }}
 
 // encodingNegotiationKey is the key for a request's [encodingNegotiation] in
-// [filter.Exchange.SetFilterPrivateData]. Filters normally use themselves as
-// the key. This type is used instead so that all compressor filters in a chain
-// share one value.
+// [filter.Exchange.SetPrivateData]. Filters normally use themselves as the key.
+// This type is used instead so that all compressor filters in a chain share one
+// value.
 type encodingNegotiationKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
-	c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		c = encodingNegotiationPool.Get().(*encodingNegotiation)
-		x.SetFilterPrivateData(encodingNegotiationKey{}, c)
+		x.SetPrivateData(encodingNegotiationKey{}, c)
 	}
-	c.candidateCompressors = append(c.candidateCompressors, m)
+	c.candidates = append(c.candidates, m)
 }
 
 func releaseEncodingNegotiation(x *filter.Exchange) {
-	if c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation); ok {
-		x.SetFilterPrivateData(encodingNegotiationKey{}, nil)
-		for i := range c.candidateCompressors {
-			m := &c.candidateCompressors[i]
+	if c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation); ok {
+		x.SetPrivateData(encodingNegotiationKey{}, nil)
+		for i := range c.candidates {
+			m := &c.candidates[i]
 			for _, e := range m.encoders {
 				m.codec.encoderPool.Put(e)
 			}
 		}
-		clear(c.candidateCompressors)
-		*c = encodingNegotiation{candidateCompressors: c.candidateCompressors[:0]}
+		clear(c.candidates)
+		*c = encodingNegotiation{candidates: c.candidates[:0]}
 		encodingNegotiationPool.Put(c)
 	}
 }
 
 func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *candidateCompressor) {
-	c, ok := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		return nil, nil
 	}
-	for i := range c.candidateCompressors {
-		if c.candidateCompressors[i].filter == f {
-			return c, &c.candidateCompressors[i]
+	for i := range c.candidates {
+		if c.candidates[i].filter == f {
+			return c, &c.candidates[i]
 		}
 	}
 	return nil, nil
@@ -137,8 +137,8 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompres
 func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, encodingNegotiationResult) {
 	var available []string // encodings enabled for this content type
 	var preferred []string
-	for i := range c.candidateCompressors {
-		m := &c.candidateCompressors[i]
+	for i := range c.candidates {
+		m := &c.candidates[i]
 		if !m.filter.responseConfig.allowsContentType(&x.Response.Fields) {
 			continue
 		}

@@ -49,10 +49,10 @@ type Options struct {
 	Libraries map[string]CompressionLibrary
 }
 
-// NewHTTPFilterCompiler returns the filter's compiler.
-func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the filter's compiler.
+func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out,
@@ -60,7 +60,7 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	codec                  *pooledCompressor
 	preferredOnEqualQValue bool
@@ -95,12 +95,10 @@ var defaultContentTypes = []string{
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
-func compile(
-	base string, name filter.ConfiguredFilterName, c *compressorv3.Compressor, o Options,
-) (filter.HTTPFilter, error) {
+func compile(base string, name filter.Named, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		ConfiguredFilterName: name, preferredOnEqualQValue: c.GetChooseFirst(),
+		Named: name, preferredOnEqualQValue: c.GetChooseFirst(),
 		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
 		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
 		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
@@ -120,7 +118,7 @@ func compile(
 	}
 	if f.codec == nil {
 		return &filter.Noop{
-			ConfiguredFilterName: name, ConfigWarningList: []string{
+			Named: name, ConfigWarningList: []string{
 				"compressor_library: this library is not included in this binary; responses are not compressed",
 			},
 		}, nil
@@ -172,7 +170,7 @@ func newDirectionConfig(
 }
 
 func (d *directionConfig) meetsMinContentLength(h *header.Fields) bool {
-	length, ok := h.LookupFirstValue(header.ContentLength)
+	length, ok := h.LookupFirst(header.ContentLength)
 	if !ok {
 		return true // a body of unknown length may be long
 	}
@@ -184,7 +182,7 @@ func (d *directionConfig) meetsMinContentLength(h *header.Fields) bool {
 }
 
 func (d *directionConfig) allowsContentType(h *header.Fields) bool {
-	t, ok := h.LookupFirstValue(header.ContentType)
+	t, ok := h.LookupFirst(header.ContentType)
 	if !ok {
 		return true
 	}
@@ -230,7 +228,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 
 // Request records the client's Accept-Encoding header for the response, and
 // compresses the request body if that is configured.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
 	m := candidateCompressor{filter: f, codec: f.codec, compressesResponses: f.responseConfig.enabled}
 	remove := f.removeAcceptEncoding
@@ -239,7 +237,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		m.codec = cmp.Or(r.codec, m.codec)
 		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
 	}
-	m.acceptEncoding, m.hasAcceptEncoding = h.GetCommaJoinedValues("accept-encoding")
+	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
 	if m.compressesResponses && remove {
 		h.DelByName("accept-encoding")
 	}
@@ -333,7 +331,7 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 	switch {
 	case !ok, strings.HasPrefix(tag, "W/"), strings.HasPrefix(tag, "w/"):
 	case f.weakenEtag:
-		h.SetByLowercaseName("etag", "W/"+tag)
+		h.SetByName("etag", "W/"+tag)
 	default:
 		h.DelByName("etag")
 	}
@@ -343,12 +341,12 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 // know that the response depends on it.
 func addVaryHeader(h *header.Fields) {
 	const name = "Accept-Encoding"
-	list, ok := h.GetCommaJoinedValues("vary")
+	list, ok := h.Joined("vary")
 	switch {
 	case !ok:
 		h.Append("vary", name)
 	case !listContains(list, func(w string) bool { return w == name }):
-		h.SetByLowercaseName("vary", list+", "+name)
+		h.SetByName("vary", list+", "+name)
 	}
 }
 
@@ -358,7 +356,7 @@ func hasHeader(h *header.Fields, name string) bool {
 }
 
 func hasToken(h *header.Fields, name, token string) bool {
-	list, _ := h.GetCommaJoinedValues(name)
+	list, _ := h.Joined(name)
 	return listContains(list, func(w string) bool { return strings.EqualFold(w, token) })
 }
 

@@ -25,7 +25,7 @@ const compressorLibraryJSONTemplate = `"compressor_library":{"name":"l","typed_c
 func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTPFilter {
 	t.Helper()
 	title := strings.ToUpper(library[:1]) + library[1:]
-	return MustCompile(t, NewHTTPFilterCompiler(Options{Stats: stats}), library,
+	return MustCompile(t, NewHTTPCompiler(Options{Stats: stats}), library,
 		ParseJSON(t, &compressorv3.Compressor{},
 			"{"+fmt.Sprintf(compressorLibraryJSONTemplate, library, title)+config+"}"))
 }
@@ -53,11 +53,11 @@ func roundTrip(
 		h.Append("content-length", fmt.Sprint(length))
 	}
 	for i := 0; i < len(headers); i += 2 {
-		h.SetByLowercaseName(headers[i], headers[i+1])
+		h.SetByName(headers[i], headers[i+1])
 	}
 	GetFakeCallbacks(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
-		if r, ok := chain[i].(filter.ResponseHeaderFilter); ok {
+		if r, ok := chain[i].(filter.Responder); ok {
 			r.Response(x)
 		}
 	}
@@ -77,12 +77,12 @@ func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.FilterPrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	c := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
 	callFinishOnFilters(chain, x)
-	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.FilterPrivateData(encodingNegotiationKey{}) != nil {
+	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.PrivateData(encodingNegotiationKey{}) != nil {
 		t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 	}
 }
@@ -213,10 +213,10 @@ func TestCompressionStatusHeaderMatchesEnvoy(t *testing.T) {
 // TestBodyStaysUncompressed verifies that nothing is compressed if memory is
 // exhausted, if the route disables the filter or if the library is unavailable.
 func TestBodyStaysUncompressed(t *testing.T) {
-	c := NewHTTPFilterCompiler(Options{Stats: metrics.NewStats()})
+	c := NewHTTPCompiler(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	GetFakeCallbacks(x).Body, GetFakeCallbacks(x).MemoryBudgetExhausted = []byte("some"), true
+	GetFakeCallbacks(x).Body, GetFakeCallbacks(x).OutOfMemory = []byte("some"), true
 	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("the body is compressed without free memory, want it unchanged")
 	}
@@ -230,14 +230,14 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	SetPerRouteConfig(x, off)
 	f.Request(x)
 	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
-	if f.(filter.ResponseHeaderFilter).Response(x); x.Response.Fields.Len() > 0 {
+	if f.(filter.Responder).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("response headers with the filter disabled on the route = %v, want none", x.Response.Fields.All())
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
-	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(IgnoredSettingWarnings(f)) != 1 || h.Len() != 2 ||
+	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(Warnings(f)) != 1 || h.Len() != 2 ||
 		len(GetFakeCallbacks(x).BodyFilters) > 0 {
 		t.Errorf("without the library: warnings = %q, headers = %v, want one warning and no compression",
-			IgnoredSettingWarnings(f), h.All())
+			Warnings(f), h.All())
 	}
 }

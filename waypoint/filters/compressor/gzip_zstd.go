@@ -21,10 +21,10 @@ var builtinLibraries = map[string]CompressionLibrary{
 	"envoy.extensions.compression.zstd.compressor.v3.Zstd": {Encoding: "zstd", StatName: "zstd", Compile: compileZstd},
 }
 
-func compileGzip(config proto.Message) (CompiledLibraryConfig, error) {
+func compileGzip(config proto.Message) (Library, error) {
 	c, ok := config.(*gzipv3.Gzip)
 	if !ok {
-		return CompiledLibraryConfig{}, errors.New("not a Gzip configuration")
+		return Library{}, errors.New("not a Gzip configuration")
 	}
 	level := int(c.GetCompressionLevel())
 	switch {
@@ -34,7 +34,7 @@ func compileGzip(config proto.Message) (CompiledLibraryConfig, error) {
 		level = flate.DefaultCompression
 	}
 	if _, err := flate.NewWriter(io.Discard, level); err != nil {
-		return CompiledLibraryConfig{}, err
+		return Library{}, err
 	}
 	flatePool := &sync.Pool{New: func() any {
 		z, err := flate.NewWriter(nil, level)
@@ -43,7 +43,7 @@ func compileGzip(config proto.Message) (CompiledLibraryConfig, error) {
 		}
 		return z
 	}}
-	return CompiledLibraryConfig{
+	return Library{
 		NewWriter: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} },
 	}, nil
 }
@@ -130,10 +130,10 @@ const (
 	zstdEncoderMemoryBytes = 2 << 20
 )
 
-func compileZstd(config proto.Message) (CompiledLibraryConfig, error) {
+func compileZstd(config proto.Message) (Library, error) {
 	c, ok := config.(*zstdv3.Zstd)
 	if !ok {
-		return CompiledLibraryConfig{}, errors.New("not a Zstd configuration")
+		return Library{}, errors.New("not a Zstd configuration")
 	}
 	level := int(c.GetCompressionLevel().GetValue())
 	if level == 0 {
@@ -144,7 +144,7 @@ func compileZstd(config proto.Message) (CompiledLibraryConfig, error) {
 		zstd.WithWindowSize(zstdWindowBytes),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 	}
-	s := CompiledLibraryConfig{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
+	s := Library{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
 		z, err := zstd.NewWriter(w, options...)
 		if err != nil {
 			panic(err) // the options are validated below
@@ -152,7 +152,7 @@ func compileZstd(config proto.Message) (CompiledLibraryConfig, error) {
 		return z
 	}}
 	if c.GetDictionary() != nil {
-		s.IgnoredSettingWarnings = append(s.IgnoredSettingWarnings,
+		s.Warnings = append(s.Warnings,
 			"compressor_library: dictionary: not supported; compressing without a dictionary")
 	}
 	_, err := zstd.NewWriter(nil, options...)

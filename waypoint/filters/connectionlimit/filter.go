@@ -33,11 +33,11 @@ import (
 // its counter in stats.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
 			return &networkFilter{
-				ConfiguredFilterName: name, maxConnections: c.GetMaxConnections().GetValue(),
+				Named: name, maxConnections: c.GetMaxConnections().GetValue(),
 				closeDelay:   c.GetDelay().AsDuration(),
-				disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
+				disabled:     !callout.FeatureEnabled(c.GetRuntimeEnabled()),
 				limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
 				openConns:    map[uint64]bool{},
 			}, nil
@@ -45,7 +45,7 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 }
 
 type networkFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	maxConnections uint64
 	closeDelay     time.Duration
 	disabled       bool
@@ -59,7 +59,7 @@ type networkFilter struct {
 func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.TryMarkCountedByFilter(f) {
+	if f.disabled || !c.MarkCounted(f) {
 		return nil
 	}
 	f.mu.Lock()

@@ -32,7 +32,7 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 	if connect(5) != nil {
 		t.Error("Connect() below the limit was denied, want it allowed")
 	}
-	if f.Connect(&filter.Conn{ID: 6, HasPassedAllNetworkFilters: true}) != nil || len(f.openConns) != 2 {
+	if f.Connect(&filter.Conn{ID: 6, Admitted: true}) != nil || len(f.openConns) != 2 {
 		t.Error("a session that predates the filter was denied or counted, want neither")
 	}
 	rechecked := &filter.Conn{ID: 7}

@@ -38,15 +38,15 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(stats, rand.Uint64N)
 }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, _ *corsv3.Cors) (filter.HTTPFilter, error) {
-		return &httpFilter{ConfiguredFilterName: name, randN: randN,
+	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTPFilter, error) {
+		return &httpFilter{Named: name, randN: randN,
 			validOriginCount:   stats.Counter("http.cors.origin_valid"),
 			invalidOriginCount: stats.Counter("http.cors.origin_invalid")}, nil
 	})
@@ -94,7 +94,7 @@ func (p *policy) compileFraction(
 	if f.GetRuntimeKey() != "" {
 		p.ConfigWarningList = append(p.ConfigWarningList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
-	return callout.ParseRuntimeFractionalPercent(f, fallback)
+	return callout.RuntimeFraction(f, fallback)
 }
 
 // allowsOrigin reports whether the CORS policy allows the origin o. If one of
@@ -105,7 +105,7 @@ func (p *policy) allowsOrigin(o string) bool {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	randN                                func(n uint64) uint64
 	validOriginCount, invalidOriginCount *metrics.Counter
 }
@@ -120,7 +120,7 @@ type allowedOrigin struct {
 
 // Request checks the request's origin against the route's policy and responds
 // to preflight requests.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	p, ok := x.PerRouteFilterConfig(f.Name()).(*policy)
 	if !ok {
 		return filter.Continue
@@ -143,14 +143,14 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return filter.Continue
 	}
 	if ok {
-		x.SetFilterPrivateData(f, &allowedOrigin{p, o})
+		x.SetPrivateData(f, &allowedOrigin{p, o})
 	}
 	requestedMethod, _ := x.Request.Get("access-control-request-method")
 	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatchedPreflights {
 		return filter.Continue
 	}
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusOK, ResponseCodeDetails: "cors_response",
+		Status: http.StatusOK, Details: "cors_response",
 		Headers: p.preflightHeaders(x, o, ok, requestedMethod),
 	})
 }
@@ -190,16 +190,16 @@ func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, me
 // Response adds the CORS headers to the response for an allowed origin. As in
 // Envoy, this includes preflight responses.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.FilterPrivateData(f).(*allowedOrigin)
+	a, ok := x.PrivateData(f).(*allowedOrigin)
 	if !ok {
 		return
 	}
 	h := &x.Response.Fields
-	h.SetByLowercaseName("access-control-allow-origin", a.origin)
+	h.SetByName("access-control-allow-origin", a.origin)
 	if a.policy.allowCredentials {
-		h.SetByLowercaseName("access-control-allow-credentials", "true")
+		h.SetByName("access-control-allow-credentials", "true")
 	}
 	if a.policy.exposeHeaders != "" {
-		h.SetByLowercaseName("access-control-expose-headers", a.policy.exposeHeaders)
+		h.SetByName("access-control-expose-headers", a.policy.exposeHeaders)
 	}
 }

@@ -33,8 +33,8 @@ func roundTrip(
 	x.Response = &message.Head{Status: 200}
 	preflight = f.Request(x) == filter.Stop
 	if preflight {
-		r := x.TakePendingLocalReply()
-		if r.Status != 200 || r.Body != "" || r.ResponseCodeDetails != "cors_response" {
+		r := x.TakeReply()
+		if r.Status != 200 || r.Body != "" || r.Details != "cors_response" {
 			t.Errorf("reply = %+v, want an empty 200 with cors_response", r)
 		}
 		for i := 0; i < len(r.Headers); i += 2 {

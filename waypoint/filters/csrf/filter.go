@@ -29,11 +29,11 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTPFilter, error) {
 			p, err := compile(c)
 			counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
 			return &httpFilter{
@@ -50,8 +50,8 @@ type policy struct {
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 	p := &policy{
-		enabledFraction:       callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
-		shadowEnabledFraction: callout.ParseRuntimeFractionalPercent(c.GetShadowEnabled(), callout.RequestFraction{}),
+		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		shadowEnabledFraction: callout.RuntimeFraction(c.GetShadowEnabled(), callout.RequestFraction{}),
 	}
 	var err error
 	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{
@@ -63,18 +63,18 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	policy                                             *policy
 	missingOriginCount, invalidRequests, validRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	switch x.Request.Method {
 	case http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
 	default:
 		return filter.Continue
 	}
-	p := filter.PerRouteConfigOrDefault(x, f.Name(), f.policy)
+	p := filter.PerRouteOr(x, f.Name(), f.policy)
 	enforced := p.enabledFraction.ShouldSampleRequest()
 	if !enforced && !p.shadowEnabledFraction.ShouldSampleRequest() {
 		return filter.Continue
@@ -96,7 +96,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return filter.Continue
 	}
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", ResponseCodeDetails: "csrf_origin_mismatch",
+		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch",
 		Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }

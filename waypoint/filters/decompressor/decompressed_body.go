@@ -65,7 +65,7 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		n, b.err = 0, b.compressedInput.err
 	case b.outputBytes > lib.maxInflateRatio*b.compressedInput.bytesRead+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusRequestEntityTooLarge, ResponseCodeDetails: "decompressor_ratio_exceeded",
+			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded",
 			Cause:  failures.FilterFailed,
 			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxInflateRatio),
 		}
@@ -76,12 +76,12 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		b.addTrailers()
 	case errors.Is(err, errNoMemory):
 		b.err = &filter.Reply{
-			Status: http.StatusServiceUnavailable, Body: "overload", ResponseCodeDetails: "overload",
+			Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
 			ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
 		}
 	default:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusBadRequest, ResponseCodeDetails: "decompressor_invalid_body",
+			Status: http.StatusBadRequest, Details: "decompressor_invalid_body",
 			Cause:  failures.FilterFailed,
 			Reason: fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
 		}
@@ -114,9 +114,9 @@ func (b *decompressedBody) addTrailers() {
 	if received := b.compressedInput.source.Trailer(); received != nil {
 		b.trailers = received.Clone()
 	}
-	b.trailers.SetByLowercaseName(b.filter.byteCountTrailerPrefix+"-compressed-bytes",
+	b.trailers.SetByName(b.filter.trailerPrefix+"-compressed-bytes",
 		strconv.FormatUint(b.compressedInput.bytesRead, 10))
-	b.trailers.SetByLowercaseName(b.filter.byteCountTrailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
+	b.trailers.SetByName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
 // reserveMemory changes the decoder's reservation by the given number of bytes.

@@ -34,18 +34,18 @@ type Options struct {
 	Libraries map[string]compressor.CompressionLibrary
 }
 
-// NewHTTPFilterCompiler returns the filter's compiler.
-func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the filter's compiler.
+func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(o.compile)
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	library decoderLibrary
 
 	requestConfig, responseConfig directionConfig
 	advertiseEncoding             bool   // add the coding to the request's Accept-Encoding
-	byteCountTrailerPrefix        string // of the trailers with the byte counts
+	trailerPrefix                 string // of the trailers with the byte counts
 }
 
 // directionConfig holds the settings and counters for requests or for
@@ -57,7 +57,7 @@ type directionConfig struct {
 }
 
 func (o Options) compile(
-	stats string, name filter.ConfiguredFilterName, c *decompressorv3.Decompressor,
+	stats string, name filter.Named, c *decompressorv3.Decompressor,
 ) (filter.HTTPFilter, error) {
 	lib, err := o.compileLibrary(c.GetDecompressorLibrary().GetTypedConfig())
 	if err != nil {
@@ -66,13 +66,13 @@ func (o Options) compile(
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		ConfiguredFilterName: name, library: lib,
+		Named: name, library: lib,
 		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
 		responseConfig: o.newDirectionConfig(stats+"response.",
 			c.GetResponseDirectionConfig().GetCommonConfig()),
-		byteCountTrailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
+		trailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
 	}
-	if !header.ValidToken(f.byteCountTrailerPrefix) {
+	if !header.ValidToken(f.trailerPrefix) {
 		return nil, fmt.Errorf("decompressor_library: name %q cannot be part of a trailer name", libraryName)
 	}
 	f.advertiseEncoding = f.responseConfig.enabled &&
@@ -94,7 +94,7 @@ func (o Options) newDirectionConfig(
 }
 
 // Request implements [filter.HTTPFilter].
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	fields := &x.Request.Fields
 	if f.advertiseEncoding {
 		// As in Envoy, the coding replaces an entry for it that has a q-value.
@@ -102,13 +102,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 			coding, _, _ := strings.Cut(t, ";")
 			return strings.EqualFold(strings.TrimSpace(coding), f.library.encoding)
 		})
-		fields.SetByLowercaseName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
+		fields.SetByName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
 	}
 	f.decompress(x, fields, &f.requestConfig)
 	return filter.Continue
 }
 
-// Response implements [filter.ResponseHeaderFilter].
+// Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.decompress(x, &x.Response.Fields, &f.responseConfig)
 }
@@ -133,7 +133,7 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	d.decompressedCount.Inc()
 	fields.Del(header.ContentLength)
 	if len(codings) > 1 {
-		fields.SetByLowercaseName("content-encoding", strings.Join(codings[1:], ","))
+		fields.SetByName("content-encoding", strings.Join(codings[1:], ","))
 	} else {
 		fields.DelByName("content-encoding")
 	}
@@ -153,7 +153,7 @@ func hasNoTransform(fields *header.Fields) bool {
 
 // headerTokens returns the non-empty elements of a comma-separated header.
 func headerTokens(fields *header.Fields, name string) (list []string) {
-	value, _ := fields.GetCommaJoinedValues(name)
+	value, _ := fields.Joined(name)
 	for t := range strings.SplitSeq(value, ",") {
 		if t = strings.TrimSpace(t); t != "" {
 			list = append(list, t)

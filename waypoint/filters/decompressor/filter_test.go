@@ -58,7 +58,7 @@ func (c testEncoding) buildFilter(t *testing.T, settings string) filter.HTTPFilt
 	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
 		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
-	return filtertest.MustCompile(t, NewHTTPFilterCompiler(Options{
+	return filtertest.MustCompile(t, NewHTTPCompiler(Options{
 		Stats: metrics.NewStats(), Libraries: brotli.CompressorsByConfigType(),
 	}), "f", config)
 }

@@ -13,17 +13,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// FilterDependencies holds the parts of the proxy that filters use, such as
-// metrics, clusters and the log. Each filter uses only some of them.
-type FilterDependencies struct {
+// Deps holds the parts of the proxy that filters use, such as metrics, clusters
+// and the log. Each filter uses only some of them.
+type Deps struct {
 	Stats *metrics.Stats
 	// RouteOptions holds the options for settings that filters have in common
 	// with routes: format strings, expressions and the node's name.
 	RouteOptions route.Options
 	// Clusters provides connections to the external services that filters call.
 	// Outages tracks when those services fail and recover, and may be nil.
-	Clusters               *cluster.Manager
-	ExternalServiceOutages *callout.OutageTracker
+	Clusters *cluster.Manager
+	Outages  *callout.OutageTracker
 	// AuthzDecisionMetrics and DenialLogger record the decisions of
 	// authorization services. Both may be nil.
 	AuthzDecisionMetrics *metrics.Decisions
@@ -40,7 +40,7 @@ type FilterDependencies struct {
 // WithDefaults returns a copy of p in which a nil Log or DenialLogger is
 // replaced by one that logs nothing. All filters that one filter.ConfigCompiler
 // creates share the returned copy.
-func (p FilterDependencies) WithDefaults() *FilterDependencies {
+func (p Deps) WithDefaults() *Deps {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)
 	}

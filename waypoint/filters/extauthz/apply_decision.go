@@ -26,13 +26,13 @@ const (
 
 // Request implements [filter.HTTPFilter]. If the filter is enabled for the
 // request, it calls the authorization service and applies the decision.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	routeConfig, _ := x.PerRouteFilterConfig(f.Name()).(*routeSettings)
 	if routeConfig != nil && routeConfig.disabled {
 		return filter.Continue
 	}
 	if enabled := f.enabledFraction.ShouldSampleRequest(); !enabled ||
-		f.filterEnabledMetadata != nil && !f.filterEnabledMetadata.Match(x.Metadata.Get) {
+		f.enabledMetadata != nil && !f.enabledMetadata.Match(x.Metadata.Get) {
 		f.counters.disabledRequestCount.Inc()
 		if f.denyWhenDisabled {
 			return f.failClosed(x, f.errorStatus, responseCodeDetailsError,
@@ -49,7 +49,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	return f.authorize(x, routeConfig)
 }
 
-func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.FilterChainAction {
+func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.Action {
 	q := authzCallParams{service: f.service}
 	settings := f.requestBodySettings
 	if routeConfig != nil {
@@ -72,7 +72,7 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 			return filter.Abandon
 		case tooLong:
 			// As in Envoy, failure_mode_allow does not apply here.
-			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.maxBytes))
+			reply := callout.TooLargeReply(strconv.Itoa(settings.maxBytes))
 			reply.Cause = failures.AuthorizationLimit
 			return x.SendLocalReply(reply)
 		}
@@ -116,9 +116,9 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 // the request's route, and elapsed is the duration of the call to the service.
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
-) filter.FilterChainAction {
+) filter.Action {
 	if a.hasUnknownAppendAction && f.validateMutations {
-		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
+		return f.rejectInvalid(x, routeCluster, "a header has an unknown append_action")
 	}
 	f.storeMetadata(x, a, elapsed)
 	if f.shadowMode && a.outcome != outcomeAllowed {
@@ -127,7 +127,7 @@ func (f *httpFilter) applyResult(
 	switch a.outcome {
 	case outcomeAllowed:
 		if err := f.applyMutations(x, a); err != nil {
-			return f.rejectInvalidResponse(x, routeCluster, err.Error())
+			return f.rejectInvalid(x, routeCluster, err.Error())
 		}
 		f.counters.inc("ok", routeCluster)
 		f.recordDecision(x, true, "allowed by the authorization service")
@@ -135,13 +135,13 @@ func (f *httpFilter) applyResult(
 			f.storeShadowDecision(x, shadowModeAuthzResult{Result: "OK", Status: http.StatusOK})
 		}
 		if len(a.responseHeaders) > 0 {
-			x.SetFilterPrivateData(f, a.responseHeaders)
+			x.SetPrivateData(f, a.responseHeaders)
 		}
 		return filter.Continue
 	case outcomeDenied:
 		f.counters.inc("denied", routeCluster)
 		if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
-			return f.rejectInvalidResponse(x, routeCluster, err.Error())
+			return f.rejectInvalid(x, routeCluster, err.Error())
 		}
 		body := a.body
 		if f.maxDeniedBodyBytes > 0 && len(body) > f.maxDeniedBodyBytes {
@@ -150,7 +150,7 @@ func (f *httpFilter) applyResult(
 		status := validStatusOr(a.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
 		return x.SendLocalReply(filter.Reply{
-			Status: status, Body: body, ResponseCodeDetails: responseCodeDetailsDenied,
+			Status: status, Body: body, Details: responseCodeDetailsDenied,
 			ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 			Headers:      a.replyHeaders(),
 		})
@@ -166,18 +166,18 @@ func (f *httpFilter) applyResult(
 		return filter.Continue
 	}
 	if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
-		return f.rejectInvalidResponse(x, routeCluster, err.Error())
+		return f.rejectInvalid(x, routeCluster, err.Error())
 	}
 	f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
 	return x.SendLocalReply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
-		ResponseCodeDetails: responseCodeDetailsError,
-		ResponseFlag:        telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
+		Details:      responseCodeDetailsError,
+		ResponseFlag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
 		Cause: failures.AuthorizationService, Reason: a.errorReason})
 }
 
-// rejectInvalidResponse ends the request with a 500 because the service's
-// response cannot be applied.
-func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.FilterChainAction {
+// rejectInvalid ends the request with a 500 because the service's response
+// cannot be applied.
+func (f *httpFilter) rejectInvalid(x *filter.Exchange, routeCluster, reason string) filter.Action {
 	f.counters.inc("invalid", routeCluster)
 	return f.failClosed(x, http.StatusInternalServerError, responseCodeDetailsInvalid,
 		"invalid response from the authorization service: "+reason)
@@ -185,9 +185,9 @@ func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, rea
 
 // failClosed ends the request with a local reply regardless of the service's
 // decision, even in shadow_mode.
-func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.FilterChainAction {
+func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
 	f.recordAuthzDecision(x, false, false, reason)
-	return x.SendLocalReply(filter.Reply{Status: status, ResponseCodeDetails: details,
+	return x.SendLocalReply(filter.Reply{Status: status, Details: details,
 		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 		Cause:        failures.AuthorizationService, Reason: reason})
 }
@@ -224,7 +224,7 @@ func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason str
 
 func (f *httpFilter) recordAuthzDecision(x *filter.Exchange, allowed, dryRun bool, reason string) {
 	policy := f.findMatchedCustomPolicyID(&x.Metadata)
-	r := f.getOrCreatePolicyDecision(policy, allowed, dryRun)
+	r := f.policyDecision(policy, allowed, dryRun)
 	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
 		reason = ""
 	} else {
@@ -236,10 +236,10 @@ func (f *httpFilter) recordAuthzDecision(x *filter.Exchange, allowed, dryRun boo
 	}
 }
 
-// Response implements [filter.ResponseHeaderFilter]. It applies the response
-// header mutations that the service returned when it allowed the request.
+// Response implements [filter.Responder]. It applies the response header
+// mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if list, ok := x.FilterPrivateData(f).([]headerMutation); ok {
+	if list, ok := x.PrivateData(f).([]headerMutation); ok {
 		for i := range list {
 			list[i].apply(&x.Response.Fields)
 		}

@@ -141,7 +141,7 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 		w.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/")
 		w.grpcFilter("grpc", c.config).Request(x)
-		if r := x.TakePendingLocalReply(); r.Cause != failures.AuthorizationService ||
+		if r := x.TakeReply(); r.Cause != failures.AuthorizationService ||
 			r.Reason != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: cause, reason = %v, %s, want AuthorizationService, invalid response: %v",
 				c.response, r.Cause, r.Reason, c.want)
@@ -309,7 +309,7 @@ func TestRequestBodyLimit(t *testing.T) {
 			checks := w.requests()
 			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
-		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusRequestEntityTooLarge ||
+		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge ||
 			r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
 			t.Errorf(`%+v: reply = %+v, want 413 with cause AuthorizationLimit and reason "3"`, c, r)
 		}

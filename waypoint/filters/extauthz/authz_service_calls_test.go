@@ -31,7 +31,7 @@ import (
 // holds additional fields for the filter.
 func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTPFilter {
 	w.t.Helper()
-	return MustCompile(w.t, NewHTTPFilterCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+	return MustCompile(w.t, NewHTTPCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"`+timeout+`"}`+service+
 			`}`+config+`}`))
 }
@@ -43,7 +43,7 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	t.Cleanup(server.Close)
 	stats := metrics.NewStats()
 	return &testEnv{
-		t: t, stats: stats, deps: deps.FilterDependencies{
+		t: t, stats: stats, deps: deps.Deps{
 			Stats:    stats,
 			Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 		},
@@ -57,10 +57,10 @@ func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, 
 	f := MustCompile(w.t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"`+timeout+`"}`+config+`}`))
-	if d := f.Connect(c); d != nil || len(c.PendingExtAuthzChecks) == 0 {
+	if d := f.Connect(c); d != nil || len(c.PendingChecks) == 0 {
 		return d
 	}
-	return c.PendingExtAuthzChecks[0].CallService(ctx)
+	return c.PendingChecks[0].CallService(ctx)
 }
 
 // TestServiceFailureIsReportedAsProblem verifies that a failing service is
@@ -75,9 +75,9 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
 			"a connection": func() { w.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
 		} {
-			w.deps.ExternalServiceOutages = &callout.OutageTracker{}
+			w.deps.Outages = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.ExternalServiceOutages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
+			if p := w.deps.Outages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
 				(p[0].TrafficImpact == problems.ServesAll) != open {
 				t.Errorf(`%s%s: Problems() = %+v, want one for "cluster http" with serves all = %v`,
 					name, config, p, open)
@@ -89,10 +89,10 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 // TestServiceTimeoutConfig verifies that a service has its configured timeout,
 // or Envoy's default of 200 ms.
 func TestServiceTimeoutConfig(t *testing.T) {
-	o := deps.FilterDependencies{Stats: metrics.NewStats()}
+	o := deps.Deps{Stats: metrics.NewStats()}
 	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
 		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
-		f := MustCompile(t, NewHTTPFilterCompiler(o), "authz", ParseJSON(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
+		f := MustCompile(t, NewHTTPCompiler(o), "authz", ParseJSON(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
 		network := MustCompile(t, NewNetworkFilterCompiler(o), "authz",
 			ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
 		for _, got := range []time.Duration{
@@ -193,7 +193,7 @@ func TestPrincipalsFromTLS(t *testing.T) {
 	for config, want := range map[string]string{``: "", `,"include_peer_certificate":true`: telemetry.PEMText(cert)} {
 		x := New("GET", "/")
 		x.Conn.PeerURISAN, x.Conn.LocalURISAN = "spiffe://client", "spiffe://server"
-		x.Conn.TLSHandshakeInfo = &telemetry.TLS{
+		x.Conn.Handshake = &telemetry.TLS{
 			State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}},
 		}
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue ||
@@ -242,7 +242,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
 		x.Callbacks = tracingCallbacks{GetFakeCallbacks(x)}
 		if w.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
-			t.Fatalf("%s: Request() replied %+v, want Continue", c.config, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", c.config, x.TakeReply())
 		}
 		if got := <-checks; got != c.want {
 			t.Errorf("%s: check request = %s, want %s", c.config, got, c.want)
@@ -268,8 +268,7 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
 			t.Errorf("status %d: metadata = %v, want x-a and x-b", status, got)
 		}
-		if headers := formatHeaders(x.TakePendingLocalReply().Headers); strings.Contains(headers,
-			headersToRemoveHeader) {
+		if headers := formatHeaders(x.TakeReply().Headers); strings.Contains(headers, headersToRemoveHeader) {
 			t.Errorf("status %d: reply headers =%s, want no %v", status, headers, headersToRemoveHeader)
 		}
 	}
@@ -290,7 +289,7 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 		})
 		x := New("GET", "/")
 		w.httpServiceFilter("60s", "", "").Request(x)
-		if r := x.TakePendingLocalReply(); r.ResponseCodeDetails != want || r.Body != "" {
+		if r := x.TakeReply(); r.Details != want || r.Body != "" {
 			t.Errorf("status %d: reply = %+v, want details %q and no body", status, r, want)
 		}
 	}
@@ -304,7 +303,7 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAborted = true
 	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
-		t.Errorf("Request() = %v with reply %+v, want Abandon", a, x.TakePendingLocalReply())
+		t.Errorf("Request() = %v with reply %+v, want Abandon", a, x.TakeReply())
 	}
 }
 
@@ -314,7 +313,7 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
-	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -322,7 +321,7 @@ func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
 	if got := fmt.Sprint(w.requests()[0].GetAttributes().GetContextExtensions()); got != "map[a:b]" {
 		t.Errorf("context extensions = %v, want map[a:b]", got)

@@ -28,7 +28,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 	w.setResponse(`{"ok_response":{}}`)
 	sentAttributes := func(config string) string {
 		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
-		x.Conn.RequestedServerName = "shop.example"
+		x.Conn.ServerName = "shop.example"
 		x.Metadata.SetString("mine", "key", "of the request")
 		GetFakeCallbacks(x).MatchedRoute = &route.Route{
 			Metadata: ParseJSON(t, &corev3.Metadata{},
@@ -37,7 +37,7 @@ func TestCheckRequestAttributes(t *testing.T) {
 		x.Record.Wanted = telemetry.WantPolicyTime
 		x.Record.Start = time.Now().Add(-time.Second)
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("%s: Request() replied %+v, want Continue", config, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", config, x.TakeReply())
 		}
 		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
 			t.Errorf("policy time = %v to %v, want an interval that starts after 1s", r.PolicyStart, r.PolicyEnd)
@@ -86,14 +86,14 @@ func TestConnectionCheckAttributes(t *testing.T) {
 	} {
 		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
-		if !f.(filter.FilterThatReadsSNI).ReadsServerName() {
+		if !f.(filter.SNIReader).ReadsServerName() {
 			t.Error("ReadsServerName() = false, want true")
 		}
 		c := New("GET", "/").Conn
-		c.RequestedServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
+		c.ServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
 		c.Metadata.SetString("mine", "key", "value")
-		if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 ||
-			c.PendingExtAuthzChecks[0].CallService(t.Context()) != nil {
+		if f.Connect(c) != nil || len(c.PendingChecks) != 1 ||
+			c.PendingChecks[0].CallService(t.Context()) != nil {
 			t.Fatal("the check was denied, want it allowed")
 		}
 		checks := w.requests()
@@ -133,17 +133,17 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 	} {
 		w := newTestEnv(t)
 		w.setResponse(c.response)
-		w.deps.ExternalServiceOutages = &callout.OutageTracker{}
+		w.deps.Outages = &callout.OutageTracker{}
 		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+
 				c.cluster+
 				`"},"timeout":"60s"}`+c.config+`}`))
 		conn := New("GET", "/").Conn
 		f.Connect(conn)
-		if passes := conn.PendingExtAuthzChecks[0].CallService(t.Context()) == nil; passes != c.passes {
+		if passes := conn.PendingChecks[0].CallService(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: allowed = %t, want %v", c.cluster, c.config, c.response, passes, c.passes)
 		}
-		if strings.Contains(c.counted, "failure_mode_allowed") && len(w.deps.ExternalServiceOutages.Problems()) != 1 {
+		if strings.Contains(c.counted, "failure_mode_allowed") && len(w.deps.Outages.Problems()) != 1 {
 			t.Errorf("%s%s %s: no problem is reported, want service_down", c.cluster, c.config, c.response)
 		}
 		var got []string
@@ -215,7 +215,7 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
-			t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
+			t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 		}
 		if n := GetFakeCallbacks(x).ClearRouteCalls; n != want {
 			t.Errorf("%s: ClearRouteCalls = %d, want %v", config, n, want)
@@ -224,7 +224,7 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 }
 
 func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
-	o := deps.FilterDependencies{Stats: newTestEnv(t).stats}
+	o := deps.Deps{Stats: newTestEnv(t).stats}
 	for config, want := range map[string]string{
 		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
 		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
@@ -239,11 +239,11 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 		if _, err := NewNetworkFilterCompiler(o).New("authz", other); err == nil {
 			t.Errorf("New() with a %T config succeeded, want an error", other)
 		}
-		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(other); err == nil {
+		if _, err := NewHTTPCompiler(o).NewPerRouteConfig(other); err == nil {
 			t.Errorf("NewPerRouteConfig(%T) succeeded, want an error", other)
 		}
 	}
-	if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
+	if _, err := NewHTTPCompiler(o).NewPerRouteConfig(&authzv3.ExtAuthzPerRoute{}); err == nil {
 		t.Error("NewPerRouteConfig() with an empty config succeeded, want an error")
 	}
 }

@@ -30,7 +30,7 @@ type checkResult struct {
 	errorReason string // set for outcomeError
 
 	requestHeaders, responseHeaders []headerMutation // applied if the request is allowed
-	requestHeadersToRemove          []string
+	removeHeaders                   []string
 	queryParamsToSet                []*corev3.QueryParameter
 	queryParamsToRemove             []string
 
@@ -66,7 +66,7 @@ func (m *headerMutation) apply(h *header.Fields) {
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !exists:
 	case m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS,
 		m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
-		h.SetByLowercaseName(m.name, m.value)
+		h.SetByName(m.name, m.value)
 	default:
 		h.Append(m.name, m.value)
 	}
@@ -84,7 +84,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	})
 	changed := false
 	touch := func(name string) {
-		if f.headersThatClearRouteCache == nil || f.headersThatClearRouteCache[name] {
+		if f.rerouteHeaders == nil || f.rerouteHeaders[name] {
 			changed = true
 		}
 	}
@@ -104,7 +104,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 		m.apply(&x.Request.Fields)
 		touch(m.name)
 	}
-	for _, name := range a.requestHeadersToRemove {
+	for _, name := range a.removeHeaders {
 		name = strings.ToLower(name)
 		if ok, err := f.mutationRules.AllowsHeaderChange(name, true); err != nil {
 			return err

@@ -25,7 +25,7 @@ func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string
 	t.Helper()
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
-	return MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{
+	return MustCompile(t, NewHTTPCompiler(deps.Deps{
 		Stats:    metrics.NewStats(),
 		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
@@ -54,7 +54,7 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		service := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		x := New("GET", "/")
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
-		if r := x.TakePendingLocalReply(); passed != (want.details == "") || r.ResponseCodeDetails != want.details ||
+		if r := x.TakeReply(); passed != (want.details == "") || r.Details != want.details ||
 			r.Status != want.client {
 			t.Errorf("status %d: allowed = %v with reply %+v, want %+v", status, passed, r, want)
 		}
@@ -78,7 +78,7 @@ func TestHeadersToRemove(t *testing.T) {
 	} {
 		x := New("GET", "/", "x-admin: 1", "x-role: root", "x-kept: 1")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("%s: Request() replied %+v, want Continue", name, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", name, x.TakeReply())
 		}
 		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
 			[]string{"x-kept"}) {
@@ -142,7 +142,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		x := New("GET", "/first")
 		cookie := func() string {
 			x.Response = &message.Head{Status: 200}
-			f.(filter.ResponseHeaderFilter).Response(x)
+			f.(filter.Responder).Response(x)
 			x.ClearFilterPrivateData()
 			v, _ := x.Response.Get("set-cookie")
 			return v
@@ -155,7 +155,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		if f.Request(x) != filter.Continue || cookie() != "" {
 			t.Errorf("%s: the second request stopped or got the first one's cookie, want neither", name)
 		}
-		if x.FilterPrivateData(f) != nil {
+		if x.PrivateData(f) != nil {
 			t.Errorf("%s: private data remains after the request, want none", name)
 		}
 	}
@@ -170,10 +170,10 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
 	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
 	x.Response = &message.Head{Status: 200}
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	if _, a := x.Response.Get("x-a"); a {
 		t.Error("x-a was set by an unknown append action, want it skipped")
 	}
@@ -181,7 +181,7 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		t.Error("the other header is missing")
 	}
 	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
-		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
+		x.TakeReply().Details != responseCodeDetailsInvalid {
 		t.Errorf("Request() with validate_mutations accepted an unknown append action, want %v",
 			responseCodeDetailsInvalid)
 	}
@@ -193,7 +193,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
 	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
-	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"disable_request_body_buffering":true}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 		GetFakeCallbacks(x).Body = []byte("body")
 		SetPerRouteConfig(x, config)
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
+			t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 		}
 		checks := w.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetBody(); got != want {
@@ -216,7 +216,7 @@ func TestRouteDisablesFilter(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"status":{"code":7}}`)
 	f := w.grpcFilter("grpc", "")
-	config, err := NewHTTPFilterCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
+	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,11 +236,11 @@ func TestRouteDisablesFilter(t *testing.T) {
 func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
-	for config, want := range map[string]filter.FilterChainAction{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
+	for config, want := range map[string]filter.Action{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
 		x := New("GET", "/")
 		if got := w.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("config %q: Request() = %v, want %v", config, got, want)
-		} else if got == filter.Stop && x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid {
+		} else if got == filter.Stop && x.TakeReply().Details != responseCodeDetailsInvalid {
 			t.Errorf("%s: the reply has other details, want %v", config, responseCodeDetailsInvalid)
 		}
 	}
@@ -258,7 +258,7 @@ func TestDynamicMetadataFromResponse(t *testing.T) {
 		w.setResponse(response)
 		x := New("GET", "/")
 		if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-			t.Fatalf("%s: Request() replied %+v, want Continue", response, x.TakePendingLocalReply())
+			t.Fatalf("%s: Request() replied %+v, want Continue", response, x.TakeReply())
 		}
 		if got := x.Metadata.Get("envoy.filters.http.ext_authz", "user").GetStringValue(); got != want {
 			t.Errorf("%s: user metadata = %q, want %q", response, got, want)

@@ -22,11 +22,11 @@ import (
 
 // baseFilter holds the state that the HTTP filter and the network filter share.
 type baseFilter struct {
-	*deps.FilterDependencies
-	filter.ConfiguredFilterName
-	filterEnabledMetadata *route.MetadataMatch // filter_enabled_metadata; may be nil
-	failOpen              bool
-	shadowMode            bool // shadow_mode: denials are not enforced
+	*deps.Deps
+	filter.Named
+	enabledMetadata *route.MetadataMatch // filter_enabled_metadata; may be nil
+	failOpen        bool
+	shadowMode      bool // shadow_mode: denials are not enforced
 
 	// These fields select the optional information that is sent to the service.
 	includeCertificate, includeTLSSession bool
@@ -47,21 +47,19 @@ type commonExtAuthzConfig interface {
 	GetBootstrapMetadataLabelsKey() string
 }
 
-func newBaseFilter(
-	name filter.ConfiguredFilterName, c commonExtAuthzConfig, o *deps.FilterDependencies,
-) (f *baseFilter, err error) {
+func newBaseFilter(name filter.Named, c commonExtAuthzConfig, o *deps.Deps) (f *baseFilter, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
 		return nil, errors.New(
 			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
 	f = &baseFilter{
-		FilterDependencies: o, ConfiguredFilterName: name, failOpen: c.GetFailureModeAllow(),
+		Deps: o, Named: name, failOpen: c.GetFailureModeAllow(),
 		shadowMode:         c.GetShadowMode(),
 		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(),
 		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {
-		f.filterEnabledMetadata, err = route.CompileMetadataMatch(m)
+		f.enabledMetadata, err = route.CompileMetadataMatch(m)
 	}
 	return f, wrapFieldError("filter_enabled_metadata", err)
 }
@@ -69,17 +67,17 @@ func newBaseFilter(
 // recordCallResult records whether a call to the service in cluster failed, for
 // the log and the list of problems.
 func (f *baseFilter) recordCallResult(cluster string, err error) {
-	f.ExternalServiceOutages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
+	f.Outages.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadowMode, err)
 }
 
 // findMatchedCustomPolicyID returns the ID of the CUSTOM policy that triggered
 // the check, or "" if there is none. The preceding RBAC filter has stored the
 // ID in the dynamic metadata m.
 func (f *baseFilter) findMatchedCustomPolicyID(m *filter.DynamicMetadata) string {
-	if f.filterEnabledMetadata == nil {
+	if f.enabledMetadata == nil {
 		return ""
 	}
-	return m.Get(f.filterEnabledMetadata.Namespace, f.filterEnabledMetadata.Path...).GetStringValue()
+	return m.Get(f.enabledMetadata.Namespace, f.enabledMetadata.Path...).GetStringValue()
 }
 
 type policyDecisionCacheKey struct {
@@ -87,11 +85,11 @@ type policyDecisionCacheKey struct {
 	allowed, dryRun bool
 }
 
-// getOrCreatePolicyDecision returns the [rbac.DecisionTelemetry] for reporting
-// that the authorization service allowed or denied a request under the given
-// CUSTOM policy. Outcomes are cached and shared by all requests. The size of
-// the cache is bounded by the number of policies.
-func (f *baseFilter) getOrCreatePolicyDecision(policy string, allowed, dryRun bool) *rbac.DecisionTelemetry {
+// policyDecision returns the [rbac.DecisionTelemetry] for reporting that the
+// authorization service allowed or denied a request under the given CUSTOM
+// policy. Outcomes are cached and shared by all requests. The size of the cache
+// is bounded by the number of policies.
+func (f *baseFilter) policyDecision(policy string, allowed, dryRun bool) *rbac.DecisionTelemetry {
 	k := policyDecisionCacheKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {
 		return found.(*rbac.DecisionTelemetry)
@@ -125,11 +123,11 @@ func (f *baseFilter) buildCheckRequestAttributes(
 		Destination:     peer(c.LocalAddr, c.LocalURISAN, filter.LocalPrincipalKey),
 		MetadataContext: callout.SelectMetadata(f.metadataNamespaces, m.NamespaceAsStruct),
 	}
-	if cert := c.TLSHandshakeInfo.Peer(); f.includeCertificate && cert != nil {
+	if cert := c.Handshake.Peer(); f.includeCertificate && cert != nil {
 		a.Source.Certificate = telemetry.PEMText(cert)
 	}
 	if f.includeTLSSession {
-		a.TlsSession = &servicev3.AttributeContext_TLSSession{Sni: callout.SanitizeUTF8(c.RequestedServerName)}
+		a.TlsSession = &servicev3.AttributeContext_TLSSession{Sni: callout.SanitizeUTF8(c.ServerName)}
 	}
 	return a
 }

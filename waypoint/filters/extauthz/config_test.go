@@ -18,7 +18,7 @@ import (
 // configuration produces no filter, so that no request passes unchecked, and
 // that the error names the field.
 func TestInvalidConfigIsRejected(t *testing.T) {
-	o := deps.FilterDependencies{Stats: metrics.NewStats()}
+	o := deps.Deps{Stats: metrics.NewStats()}
 	const (
 		grpcService = `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`
 		httpService = `"server_uri":{"uri":"http://a","cluster":"c","timeout":"1s"}`
@@ -59,7 +59,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 			`}},"allowed_headers":` + any: "allowed_headers: must be set in only one place",
 	} {
 		c := ParseJSON(t, &authzv3.ExtAuthz{}, "{"+config+"}")
-		if f, err := NewHTTPFilterCompiler(o).New("authz", c); err == nil || !strings.Contains(err.Error(), want) {
+		if f, err := NewHTTPCompiler(o).New("authz", c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s = %v, %v; want %q", config, f, err, want)
 		}
 	}
@@ -68,14 +68,14 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
-		if _, err := NewHTTPFilterCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+		if _, err := NewHTTPCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 			config)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}
 	for _, other := range []proto.Message{nil, &authzv3.ExtAuthzPerRoute{}, &networkv3.ExtAuthz{}} {
-		if _, err := NewHTTPFilterCompiler(o).New("authz", other); err == nil {
+		if _, err := NewHTTPCompiler(o).New("authz", other); err == nil {
 			t.Errorf("New() with a %T config succeeded, want an error", other)
 		}
 	}

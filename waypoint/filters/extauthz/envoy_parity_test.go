@@ -175,7 +175,7 @@ func runParityCases(t *testing.T) {
 	go func() { _ = server.Serve(overGRPC) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() // returns when the listener closes
-	o := deps.FilterDependencies{
+	o := deps.Deps{
 		Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network,
 			staticCluster("authz", at(2), compiled.UpstreamHTTP2),
 			staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
@@ -185,7 +185,7 @@ func runParityCases(t *testing.T) {
 	var got strings.Builder
 	for _, c := range s.Cases {
 		fmt.Fprintf(&got, "## %s\n\n", c.Name)
-		compiler := NewHTTPFilterCompiler(o)
+		compiler := NewHTTPCompiler(o)
 		c.Filter["transport_api_version"] = "V3"
 		f := MustCompile(t, compiler, "authz", ParseJSON(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))
 		configs := func(of jsonObject) map[string]any {
@@ -287,8 +287,8 @@ func runFilterAndFormatResult(f filter.HTTPFilter, x *filter.Exchange) string {
 	}
 	switch f.Request(x) {
 	case filter.Stop:
-		r := x.TakePendingLocalReply()
-		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.ResponseCodeDetails, formatHeaders(r.Headers),
+		r := x.TakeReply()
+		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, formatHeaders(r.Headers),
 			r.GRPCStatus, telemetry.FlagsOf(r.ResponseFlag), r.Body)
 	case filter.Abandon:
 		return "client is no longer waiting for the response"

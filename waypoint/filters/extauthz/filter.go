@@ -68,11 +68,11 @@ const metadataNamespace = "envoy.filters.http.ext_authz"
 // sends ten minutes unless the provider specifies a timeout.
 const defaultTimeout = 200 * time.Millisecond
 
-// NewHTTPFilterCompiler returns the compiler for the ext_authz HTTP filter.
-func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for the ext_authz HTTP filter.
+func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *authzv3.ExtAuthz) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
@@ -101,34 +101,32 @@ type httpFilter struct {
 	errorStatus       int
 	addFailOpenHeader bool // failure_mode_allow_header_add
 
-	authzRequestOptions        checkRequestConfig
-	validateMutations          bool
-	mutationRules              *callout.MutationRules
-	clearRouteCache            bool
-	headersThatClearRouteCache map[string]bool
-	ignoreServiceMetadata      bool // enable_dynamic_metadata_ingestion is false
-	maxDeniedBodyBytes         int  // 0 means no limit
+	authzRequestOptions   checkRequestConfig
+	validateMutations     bool
+	mutationRules         *callout.MutationRules
+	clearRouteCache       bool
+	rerouteHeaders        map[string]bool
+	ignoreServiceMetadata bool // enable_dynamic_metadata_ingestion is false
+	maxDeniedBodyBytes    int  // 0 means no limit
 
 	counters filterCounters
 }
 
-func compile(
-	base string, name filter.ConfiguredFilterName, c *authzv3.ExtAuthz, o *deps.FilterDependencies,
-) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
 		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:     callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
+		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
 		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
 		validateMutations:   c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
-		headersThatClearRouteCache: lowercaseSet(c.GetClearRouteCacheHeaders()),
-		ignoreServiceMetadata:      !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
-		maxDeniedBodyBytes:         int(c.GetMaxDeniedResponseBodyBytes()),
-		counters:                   newCounters(o.Stats, base, c.GetStatPrefix()),
+		rerouteHeaders:        lowercaseSet(c.GetClearRouteCacheHeaders()),
+		ignoreServiceMetadata: !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
+		maxDeniedBodyBytes:    int(c.GetMaxDeniedResponseBodyBytes()),
+		counters:              newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
 	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
@@ -157,7 +155,7 @@ type routeSettings struct {
 	service             authzService  // nil selects the filter's service
 }
 
-func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.FilterDependencies) (any, error) {
+func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	s := c.GetCheckSettings()
 	r := &routeSettings{
 		disabled: c.GetDisabled(), contextExtensions: s.GetContextExtensions(),
@@ -189,7 +187,7 @@ type authzService interface {
 // newAuthzService compiles the gRPC service g or the HTTP service h, whichever
 // is set. It returns a nil service if neither is set.
 func newAuthzService(
-	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.FilterDependencies,
+	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
 ) (s authzService, notes []string, err error) {
 	if g != nil {
 		s, err = newGRPCService(g)

@@ -62,7 +62,7 @@ func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (
 type testEnv struct {
 	t       *testing.T
 	service *fakeAuthorizer
-	deps    deps.FilterDependencies
+	deps    deps.Deps
 	stats   *metrics.Stats
 }
 
@@ -77,7 +77,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	servicev3.RegisterAuthorizationServer(server, w.service)
 	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
-	w.deps = deps.FilterDependencies{
+	w.deps = deps.Deps{
 		Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
 			staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
 			staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2)),
@@ -131,7 +131,7 @@ func (w *testEnv) setResponse(response string) {
 
 func (w *testEnv) grpcFilter(cluster, config string) filter.HTTPFilter {
 	w.t.Helper()
-	return MustCompile(w.t, NewHTTPFilterCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+	return MustCompile(w.t, NewHTTPCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
 		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"60s"}`+config+`}`))
 }
@@ -182,7 +182,7 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: Request() continued, want Stop", c.cluster, c.response)
 		}
-		if r := x.TakePendingLocalReply(); r.Status != c.status || r.ResponseCodeDetails != c.details ||
+		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details ||
 			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
 			t.Errorf("%s %s: reply = %+v, want %v with %v and the UAEX flag",
 				c.cluster, c.response, r, c.status, c.details)
@@ -223,7 +223,7 @@ func TestShadowMode(t *testing.T) {
 		w.setResponse(c.response)
 		x := New("GET", "/")
 		if w.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
-			t.Errorf("%s: Request() replied %+v, want Continue", c.response, x.TakePendingLocalReply())
+			t.Errorf("%s: Request() replied %+v, want Continue", c.response, x.TakeReply())
 		}
 		if got, _ := x.FilterState("authz.shadow"); got != c.state {
 			t.Errorf("%s: the filter state is %s, want %s", c.response, got, c.state)
@@ -238,7 +238,7 @@ func TestShadowMode(t *testing.T) {
 	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
 	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
-		x.TakePendingLocalReply().ResponseCodeDetails != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
+		x.TakeReply().Details != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("recorded decision for an invalid response = %+v, want Stop with %v",
 			x.Record.Authz, responseCodeDetailsInvalid)
 	}
@@ -248,7 +248,7 @@ func TestShadowMode(t *testing.T) {
 	w.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
-	if d := c.PendingExtAuthzChecks[0].CallService(t.Context()); d != nil {
+	if d := c.PendingChecks[0].CallService(t.Context()); d != nil {
 		t.Errorf("CallService() in shadow mode = %+v, want no denial", d)
 	}
 
@@ -282,7 +282,7 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 	}))
 	defer server.Close()
 	stats := metrics.NewStats()
-	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{
+	f := MustCompile(t, NewHTTPCompiler(deps.Deps{
 		Stats:    stats,
 		Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 	}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
@@ -291,8 +291,8 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 		x := New("GET", path)
 		if f.Request(x) != filter.Stop {
 			t.Errorf("%s: Request() did not return Stop, want the request stopped", path)
-		} else if r := x.TakePendingLocalReply(); r.Status != http.StatusUnauthorized ||
-			r.ResponseCodeDetails != responseCodeDetailsDenied {
+		} else if r := x.TakeReply(); r.Status != http.StatusUnauthorized ||
+			r.Details != responseCodeDetailsDenied {
 			t.Errorf("%s: reply = %+v, want 401 with %v", path, r, responseCodeDetailsDenied)
 		}
 	}
@@ -307,7 +307,7 @@ func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
 	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
-		t.Fatalf("Request() replied %+v, want Continue", x.TakePendingLocalReply())
+		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
 	var got []string
 	for name, value := range x.Request.Fields.Lines {
@@ -330,7 +330,7 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	}
 	x = New("POST", "/")
 	GetFakeCallbacks(x).Body = make([]byte, 100)
-	if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != http.StatusRequestEntityTooLarge ||
+	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge ||
 		len(w.requests()) > 0 {
 		t.Error("Request() with an oversized body did not reply 413, want 413 without a check")
 	}
@@ -353,14 +353,14 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
+	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
 		t.Fatal("Connect() without a matching policy denied or queued a check, want neither")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
-	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
-		t.Fatalf("Connect() queued %d checks, want 1 and no denial", len(c.PendingExtAuthzChecks))
+	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
+		t.Fatalf("Connect() queued %d checks, want 1 and no denial", len(c.PendingChecks))
 	}
-	q := c.PendingExtAuthzChecks[0]
+	q := c.PendingChecks[0]
 	w.setResponse(`{"status":{"code":7}}`)
 	d := q.CallService(t.Context())
 	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
@@ -384,12 +384,12 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("source principal in the check = %q, want %q", p, Principal)
 	}
-	c.PendingExtAuthzChecks, c.PassedExtAuthzCheckKeys = nil, []string{q.DeduplicationKey}
-	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 0 {
+	c.PendingChecks, c.PassedChecks = nil, []string{q.DeduplicationKey}
+	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
 		t.Error("a second Connect() denied or queued another check, want neither")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
-	if f.Connect(c) != nil || len(c.PendingExtAuthzChecks) != 1 {
+	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
 		t.Error("Connect() under another policy did not queue one check")
 	}
 }

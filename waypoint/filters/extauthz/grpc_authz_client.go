@@ -54,7 +54,7 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 		a.requestHeaders = parseRequestHeaderMutations(ok.GetHeaders())
 		a.responseHeaders, known = parseResponseHeaderMutations(ok.GetResponseHeadersToAdd())
 		a.hasUnknownAppendAction = !known
-		a.requestHeadersToRemove, a.queryParamsToSet, a.queryParamsToRemove = ok.GetHeadersToRemove(),
+		a.removeHeaders, a.queryParamsToSet, a.queryParamsToRemove = ok.GetHeadersToRemove(),
 			ok.GetQueryParametersToSet(),
 			ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:

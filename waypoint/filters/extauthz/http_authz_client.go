@@ -143,14 +143,14 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *authzCa
 		if before, ok := h.Fields.Get(name); ok {
 			value = before + "," + value
 		}
-		h.Fields.SetByLowercaseName(name, value)
+		h.Fields.SetByName(name, value)
 	})
 	if q.hasBody {
-		h.Fields.SetByLowercaseName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+		h.Fields.SetByName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
 	// This and the timeout header match Envoy.
-	h.Fields.SetByLowercaseName("x-envoy-internal", "true")
+	h.Fields.SetByName("x-envoy-internal", "true")
 	if s.timeout > 0 {
 		h.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(s.timeout.Milliseconds(), 10))
 	}
@@ -171,7 +171,7 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 		case f.Name == headersToRemoveHeader:
 			if a.outcome == outcomeAllowed {
 				for name := range strings.SplitSeq(f.Value, ",") {
-					a.requestHeadersToRemove = append(a.requestHeadersToRemove, strings.TrimSpace(name))
+					a.removeHeaders = append(a.removeHeaders, strings.TrimSpace(name))
 				}
 			}
 			continue

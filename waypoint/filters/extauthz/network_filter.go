@@ -24,10 +24,10 @@ import (
 // connection, and before the upstream connection is opened. Envoy instead waits
 // for the client's first byte. The filter does not call the service again for
 // an open connection after a configuration push.
-func NewNetworkFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.NetworkFilter] {
+func NewNetworkFilterCompiler(parts deps.Deps) filter.ConfigCompiler[filter.NetworkFilter] {
 	o := parts.WithDefaults()
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *networkv3.ExtAuthz) (filter.NetworkFilter, error) {
 			return newNetworkFilter(name, c, o)
 		})
 }
@@ -38,9 +38,7 @@ type networkFilter struct {
 	statPrefix string
 }
 
-func newNetworkFilter(
-	name filter.ConfiguredFilterName, c *networkv3.ExtAuthz, o *deps.FilterDependencies,
-) (_ filter.NetworkFilter, err error) {
+func newNetworkFilter(name filter.Named, c *networkv3.ExtAuthz, o *deps.Deps) (_ filter.NetworkFilter, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
@@ -52,8 +50,8 @@ func newNetworkFilter(
 	return f, err
 }
 
-// ReadsServerName implements [filter.FilterThatReadsSNI]. It returns true,
-// because the server name is sent to the service.
+// ReadsServerName implements [filter.SNIReader]. It returns true, because the
+// server name is sent to the service.
 func (f *networkFilter) ReadsServerName() bool { return true }
 
 func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPrefix + name).Inc() }
@@ -63,23 +61,23 @@ func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPre
 // have allowed the connection. No call is scheduled if the same service has
 // already allowed the connection for the same policy.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.filterEnabledMetadata != nil && !f.filterEnabledMetadata.Match(c.Metadata.Get) {
+	if f.enabledMetadata != nil && !f.enabledMetadata.Match(c.Metadata.Get) {
 		f.incCounter("disabled")
 		return nil
 	}
 	policy := f.findMatchedCustomPolicyID(&c.Metadata)
 	// A different policy or service requires a new check.
 	key := f.service.Cluster + " " + policy
-	if slices.Contains(c.PassedExtAuthzCheckKeys, key) {
+	if slices.Contains(c.PassedChecks, key) {
 		return nil
 	}
 	q := &servicev3.CheckRequest{Attributes: f.buildCheckRequestAttributes(c, c.FilterState.Get, &c.Metadata)}
-	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
+	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.ServerName)
 	logConn := &filter.Conn{
-		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, RequestedServerName: c.RequestedServerName,
+		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, ServerName: c.ServerName,
 		FilterState: c.FilterState.Clone(),
 	} // a copy for the log
-	c.PendingExtAuthzChecks = append(c.PendingExtAuthzChecks, filter.PendingExtAuthzCheck{
+	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 		DeduplicationKey: key,
 		CallService:      func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
@@ -123,7 +121,7 @@ func (f *networkFilter) authorize(
 			reason += ": " + errText
 		}
 	}
-	r := f.getOrCreatePolicyDecision(policy, details == "", f.shadowMode)
+	r := f.policyDecision(policy, details == "", f.shadowMode)
 	if details == "" {
 		f.DenialLogger.RecordConn(logConn, r, "")
 		return nil
@@ -135,7 +133,7 @@ func (f *networkFilter) authorize(
 	f.incCounter("cx_closed")
 	return &filter.Denial{
 		ResponseCodeDetails: details, ResponseFlag: telemetry.FlagUnauthorizedExternalService,
-		AuthzDecision: logConn.LastAuthzDecision, Cause: cause,
+		AuthzDecision: logConn.Authz, Cause: cause,
 		Reason: errText,
 	}
 }

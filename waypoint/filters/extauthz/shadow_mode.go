@@ -24,9 +24,7 @@ type shadowHeader struct {
 // recordShadowResult handles a denial or a failure of the authorization service
 // in shadow_mode. It records the result and lets the request continue. A
 // failure is recorded as such even if failure_mode_allow is set.
-func (f *httpFilter) recordShadowResult(
-	x *filter.Exchange, a *checkResult, routeCluster string,
-) filter.FilterChainAction {
+func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
 	if a.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)
 		f.counters.inc("shadow_error", "")
@@ -49,5 +47,5 @@ func (f *httpFilter) recordShadowResult(
 
 func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowModeAuthzResult) {
 	text, _ := json.Marshal(d) // strings and numbers cannot fail
-	x.State.Set(f.Name()+".shadow", string(text), filter.NotSharedWithUpstream)
+	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
 }

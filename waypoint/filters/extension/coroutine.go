@@ -79,15 +79,14 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// pauseMiddlewareUntilResumed blocks the net/http middleware and lets the proxy
-// continue with the request. It returns after the proxy calls resume. The
-// middleware and the proxy take turns in this way. chunk holds response body
-// bytes for the proxy to forward, or is nil.
+// pause blocks the net/http middleware and lets the proxy continue with the
+// request. It returns after the proxy calls resume. The middleware and the
+// proxy take turns in this way. chunk holds response body bytes for the proxy
+// to forward, or is nil.
 //
-// Any of the middleware's goroutines may call pauseMiddlewareUntilResumed, but
-// only one can be paused at a time, and the others wait. The caller must hold
-// c.mu.
-func (c *call) pauseMiddlewareUntilResumed(chunk []byte) {
+// Any of the middleware's goroutines may call pause, but only one can be paused
+// at a time, and the others wait. The caller must hold c.mu.
+func (c *call) pause(chunk []byte) {
 	for !c.middlewareRunning && !c.middlewareReturned {
 		c.stateChanged.Wait()
 	}
@@ -108,16 +107,15 @@ func (c *call) pauseMiddlewareUntilResumed(chunk []byte) {
 // middleware started itself, abortHandler does nothing, because a panic there
 // would crash the process.
 func abortHandler() {
-	if isCalledFromMiddlewareCoroutine() {
+	if inCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// isCalledFromMiddlewareCoroutine reports whether the current goroutine is the
-// one on which the proxy called the middleware's ServeHTTP. It returns false on
-// a goroutine that the middleware started itself. It works by inspecting the
-// call stack.
-func isCalledFromMiddlewareCoroutine() bool {
+// inCoroutine reports whether the current goroutine is the one on which the
+// proxy called the middleware's ServeHTTP. It returns false on a goroutine that
+// the middleware started itself. It works by inspecting the call stack.
+func inCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {

@@ -53,7 +53,7 @@ func New(
 	name, displayName string, e extend.Extension, config []byte, log *slog.Logger,
 ) (_ filter.HTTPFilter, err error) {
 	base := baseFilter{
-		ConfiguredFilterName: filter.ConfiguredFilterName(name), extensionNameForLogs: displayName, log: log.With("extension", displayName),
+		Named: filter.Named(name), logName: displayName, log: log.With("extension", displayName),
 	}
 	defer func() {
 		if v := recover(); v != nil {
@@ -80,8 +80,8 @@ func New(
 }
 
 type baseFilter struct {
-	filter.ConfiguredFilterName
-	extensionNameForLogs  string
+	filter.Named
+	logName               string
 	log                   *slog.Logger
 	objectProtectedFromGC any // see KeepAliveWithFilter
 }
@@ -127,8 +127,8 @@ func (p *baseFilter) logPanic(m *recoveredPanic) {
 // has panicked.
 func (p *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
-		Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_panicked", Cause: failures.FilterFailed,
-		Reason: "extension " + p.extensionNameForLogs + " panicked",
+		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
+		Reason: "extension " + p.logName + " panicked",
 	}
 }
 
@@ -143,14 +143,14 @@ type headerCallbackFilter struct {
 // recoverPanicWithReply recovers from a panic in an extension's callback, logs
 // the panic and sends the client a 500. It sets *a to the action that the
 // filter must return. It must be called directly by a defer statement.
-func (h *headerCallbackFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.FilterChainAction) {
+func (h *headerCallbackFilter) recoverPanicWithReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
 		*a = x.SendLocalReply(h.panicReply())
 	}
 }
 
-func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChainAction) {
+func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.Action) {
 	if h.Hooks.Request == nil {
 		return filter.Continue
 	}
@@ -169,17 +169,17 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 		return x.SendLocalReply(callout.NoMemoryReply(r.Why))
 	}
 	out := filter.Reply{
-		Status: r.Status, Body: r.Body, ResponseCodeDetails: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
+		Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
 		Cause: failures.ConfiguredAnswer,
 	}
 	if out.Status < http.StatusOK || out.Status > 599 {
 		out.Status = http.StatusForbidden
 	}
 	if r.Why == "" {
-		out.ResponseCodeDetails, out.Reason = h.extensionNameForLogs, "extension "+h.extensionNameForLogs+" sent the response"
+		out.Details, out.Reason = h.logName, "extension "+h.logName+" sent the response"
 	}
 	if r.RateLimited {
-		out.ResponseCodeDetails, out.Cause, out.ResponseFlag = "rate_limited", failures.RateLimited,
+		out.Details, out.Cause, out.ResponseFlag = "rate_limited", failures.RateLimited,
 			telemetry.FlagRateLimited
 		out.GRPCStatus = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
@@ -191,7 +191,7 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.FilterChain
 type responseHookFilter struct{ headerCallbackFilter }
 
 func (h *responseHookFilter) Response(x *filter.Exchange) {
-	defer h.recoverPanicWithReply(x, new(filter.FilterChainAction))
+	defer h.recoverPanicWithReply(x, new(filter.Action))
 	r := &extend.Response{Message: headerView{x.Response}, Status: x.Response.Status}
 	h.Hooks.Response(h.wrapRequestForExtension(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
@@ -203,13 +203,13 @@ func (h *responseHookFilter) Response(x *filter.Exchange) {
 type headerView struct{ head *message.Head }
 
 func (m headerView) Header(name string) string {
-	v, _ := m.head.Fields.GetCommaJoinedValues(strings.ToLower(name))
+	v, _ := m.head.Fields.Joined(strings.ToLower(name))
 	return v
 }
 
 func (m headerView) SetHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.head.Fields.SetByLowercaseName(name, value)
+		m.head.Fields.SetByName(name, value)
 	}
 }
 

@@ -42,9 +42,8 @@ type middleware struct {
 
 // A call holds the state of one request while a net/http middleware handles it.
 //
-// The function isCalledFromMiddlewareCoroutine searches stack traces for
-// "(*call).run". Update that function if you rename this type or its run
-// method.
+// The function inCoroutine searches stack traces for "(*call).run". Update that
+// function if you rename this type or its run method.
 type call struct {
 	middleware          *middleware
 	exchange            *filter.Exchange
@@ -54,7 +53,7 @@ type call struct {
 
 	httpRequest              *http.Request // as passed to the middleware
 	parsedURL                url.URL
-	originalPathAndQuery     [3]string  // the initial Path, RawPath and RawQuery
+	originalTarget           [3]string  // the initial Path, RawPath and RawQuery
 	preallocatedHeaderValues [12]string // backs request.Header if it is small
 	requestBodyReader        *requestBody
 	// memoryReservation reserves the bodies that the middleware holds. If a
@@ -62,9 +61,9 @@ type call struct {
 	// the middleware's behavior.
 	memoryReservation *filter.MemoryReservation
 	outOfMemory       atomic.Bool
-	// maxLocalReplyBodyBytes is the maximum size of a body that the middleware
-	// produces by itself, in bytes.
-	maxLocalReplyBodyBytes int
+	// maxReplyBytes is the maximum size of a body that the middleware produces
+	// by itself, in bytes.
+	maxReplyBytes int
 
 	// middlewareCoroutine is nil once the request has observed that the
 	// middleware returned.
@@ -82,9 +81,9 @@ type call struct {
 	requestEnded       bool
 	recoveredPanic     *recoveredPanic
 
-	requestPassedToNextHandler *http.Request // nil until next is called
-	forwardResponseUnchanged   bool
-	response                   *upstreamResponse // for next to write; nil until it arrives
+	nextRequest *http.Request // nil until next is called
+	passThrough bool
+	response    *upstreamResponse // for next to write; nil until it arrives
 	responseState
 
 	interruptMu         sync.Mutex // held while interrupting the request
@@ -92,7 +91,7 @@ type call struct {
 }
 
 // Request implements [filter.HTTPFilter].
-func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
+func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	c := &call{
 		middleware: m, exchange: x,
 		requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &m.baseFilter},
@@ -100,13 +99,13 @@ func (m *middleware) Request(x *filter.Exchange) filter.FilterChainAction {
 	c.extensionAPIRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.SendLocalReply(filter.Reply{
-			Status: http.StatusBadRequest, ResponseCodeDetails: "bad_path", Cause: failures.BadRequest,
+			Status: http.StatusBadRequest, Details: "bad_path", Cause: failures.BadRequest,
 			Reason: err.Error(),
 		})
 	}
-	x.SetFilterPrivateData(m, c)
+	x.SetPrivateData(m, c)
 	x.OnEnd(c.runMiddlewareToCompletion)
-	c.memoryReservation, c.maxLocalReplyBodyBytes = x.NewReservation(), max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
+	c.memoryReservation, c.maxReplyBytes = x.NewReservation(), max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
 	if !x.OnAbort(c.ctx.cancel) {
 		return filter.Abandon
 	}
@@ -155,7 +154,7 @@ func (c *call) reserveMemory(n int) bool {
 }
 
 func (m *middleware) outOfMemoryReply() filter.Reply {
-	return callout.NoMemoryReply("not enough memory to buffer a body for extension " + m.extensionNameForLogs)
+	return callout.NoMemoryReply("not enough memory to buffer a body for extension " + m.logName)
 }
 
 // run runs the middleware for this request on a coroutine, and recovers from
@@ -192,7 +191,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		if v == nil {
 			return
 		}
-		if isCalledFromMiddlewareCoroutine() {
+		if inCoroutine() {
 			// The middleware may recover from this panic. Otherwise call.run
 			// does.
 			panic(v)
@@ -206,7 +205,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.upstreamBodyTruncated = true
+		c.truncated = true
 	}()
 	ctx := r.Context()
 	c, ok := ctx.Value(callContextKey{}).(*call)
@@ -241,18 +240,18 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.requestPassedToNextHandler != nil {
+	if c.nextRequest != nil {
 		panic("extend: next was called more than once")
 	}
 	if c.middlewareReturned {
 		return nil, false
 	}
-	c.requestPassedToNextHandler, c.forwardResponseUnchanged, c.isLocalReply = r, direct, c.status != 0
-	c.pauseMiddlewareUntilResumed(nil)
+	c.nextRequest, c.passThrough, c.isLocalReply = r, direct, c.status != 0
+	c.pause(nil)
 	if c.isLocalReply || c.middlewareReturned {
 		return nil, c.isLocalReply
 	}
-	return c.response, c.forwardResponseUnchanged && c.headersSent
+	return c.response, c.passThrough && c.headersSent
 }
 
 // stopWaitingForUpstream makes the request stop waiting for the upstream.
@@ -264,9 +263,9 @@ func (c *call) stopWaitingForUpstream() {
 	}
 }
 
-// Response implements [filter.ResponseHeaderFilter].
+// Response implements [filter.Responder].
 func (m *middleware) Response(x *filter.Exchange) {
-	c, ok := x.FilterPrivateData(m).(*call)
+	c, ok := x.PrivateData(m).(*call)
 	if !ok || c.responseHandled {
 		return
 	}
@@ -298,8 +297,8 @@ func (c *call) deliverResponse() (passes bool) {
 	defer c.mu.Unlock()
 	switch h := c.exchange.Response; {
 	case c.isLocalReply || c.middlewareReturned:
-	case c.forwardResponseUnchanged || h.Status == http.StatusSwitchingProtocols:
-		c.forwardResponseUnchanged, c.headersSent = true, true
+	case c.passThrough || h.Status == http.StatusSwitchingProtocols:
+		c.passThrough, c.headersSent = true, true
 	default:
 		c.response = c.middleware.convertUpstreamResponse(h, c.exchange.TakeBody())
 	}
@@ -309,14 +308,14 @@ func (c *call) deliverResponse() (passes bool) {
 // runMiddlewareToCompletion lets the middleware run to completion. It is called
 // when the request has ended.
 func (c *call) runMiddlewareToCompletion() {
-	c.exchange.SetFilterPrivateData(c.middleware, nil)
+	c.exchange.SetPrivateData(c.middleware, nil)
 	c.interruptMu.Lock()
 	c.mustNotAbortRequest = true
 	c.interruptMu.Unlock()
 
 	c.mu.Lock()
 	c.requestEnded = true
-	passed := c.forwardResponseUnchanged && c.headersSent
+	passed := c.passThrough && c.headersSent
 	c.mu.Unlock()
 	if !passed { // the middleware may be waiting for this
 		c.ctx.cancel()

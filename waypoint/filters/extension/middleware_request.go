@@ -72,7 +72,7 @@ func (c *call) parseURL(path string) error {
 		}
 		c.parsedURL = *to
 	}
-	c.originalPathAndQuery = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
+	c.originalTarget = [3]string{c.parsedURL.Path, c.parsedURL.RawPath, c.parsedURL.RawQuery}
 	return nil
 }
 
@@ -96,7 +96,7 @@ func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 // query than the request originally had, which means that the middleware has
 // changed it.
 func (c *call) middlewareChangedURL(to *url.URL) bool {
-	return c.originalPathAndQuery != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
+	return c.originalTarget != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL
 }
 
@@ -104,7 +104,7 @@ func (c *call) middlewareChangedURL(to *url.URL) bool {
 // It returns a local reply if the request cannot be sent.
 func (c *call) applyRequestChanges() (reply *filter.Reply) {
 	defer c.middleware.recoverPanic(&reply) // reading the body runs middleware code
-	h, q := c.exchange.Request, c.requestPassedToNextHandler
+	h, q := c.exchange.Request, c.nextRequest
 	callout.SetPseudoHeader(h, ":method", q.Method)
 	callout.SetPseudoHeader(h, ":authority", q.Host)
 	if c.middlewareChangedURL(q.URL) {
@@ -142,18 +142,17 @@ func (c *call) applyRequestChanges() (reply *filter.Reply) {
 // middleware that adds a body to a request that arrived without one. It returns
 // nil on success, and otherwise the error response to send to the client.
 func (c *call) setBody(r io.Reader) *filter.Reply {
-	all, err := io.ReadAll(io.LimitReader(r, int64(c.maxLocalReplyBodyBytes)+1))
+	all, err := io.ReadAll(io.LimitReader(r, int64(c.maxReplyBytes)+1))
 	switch {
 	case err != nil:
 		return &filter.Reply{
-			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_aborted",
+			Status: http.StatusInternalServerError, Details: "extension_aborted",
 			Cause: failures.FilterFailed,
-			Reason: "failed to read the request body from extension " + c.middleware.extensionNameForLogs +
+			Reason: "failed to read the request body from extension " + c.middleware.logName +
 				": " + err.Error(),
 		}
-	case len(all) > c.maxLocalReplyBodyBytes:
-		return new(callout.BodyTooLargeReply(false, c.maxLocalReplyBodyBytes,
-			"extension "+c.middleware.extensionNameForLogs))
+	case len(all) > c.maxReplyBytes:
+		return new(callout.BodyTooLargeReply(false, c.maxReplyBytes, "extension "+c.middleware.logName))
 	}
 	c.exchange.SetBody(all)
 	c.exchange.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))
@@ -193,7 +192,7 @@ func (b *requestBody) detachBodyFromProxy() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.requestPassedToNextHandler != nil) {
+	if b.source == nil && !b.forwardedUnchanged && (!c.middlewareReturned || c.nextRequest != nil) {
 		b.source = c.exchange.TakeBody()
 	}
 	return b.source
@@ -259,7 +258,7 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 		return 0, clientErr
 	}
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return n, new(callout.PayloadTooLargeReply("the request body exceeds a limit set by an extension"))
+		return n, new(callout.TooLargeReply("the request body exceeds a limit set by an extension"))
 	}
 	c := g.middlewareCall
 	c.mu.Lock()

@@ -104,9 +104,9 @@ func (c *call) isResponseNotStarted() bool {
 // middleware started. This exception lets a middleware such as
 // [http.TimeoutHandler] send its own response after a timeout.
 func (c *call) abortResponse(ctx context.Context) {
-	if ctx.Err() == nil || isCalledFromMiddlewareCoroutine() {
+	if ctx.Err() == nil || inCoroutine() {
 		c.mu.Lock()
-		c.upstreamBodyTruncated = true
+		c.truncated = true
 		c.mu.Unlock()
 	}
 	abortHandler()
@@ -125,11 +125,11 @@ type responseState struct {
 	// isLocalReply is true if the middleware started a response before the
 	// upstream response arrived. Such a response is buffered in localReplyBody
 	// and sent as a local reply.
-	isLocalReply          bool
-	localReplyBody        []byte
-	bodyTooLarge          bool // localReplyBody exceeded its limit
-	pendingChunk          []byte
-	upstreamBodyTruncated bool
+	isLocalReply   bool
+	localReplyBody []byte
+	bodyTooLarge   bool // localReplyBody exceeded its limit
+	pendingChunk   []byte
+	truncated      bool
 }
 
 // maxMiddlewareReplyBodyBytes limits the size of a body that a middleware
@@ -149,21 +149,21 @@ func (c *call) localReply() filter.Reply {
 		return c.middleware.outOfMemoryReply()
 	case c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler():
 		return c.middleware.panicReply()
-	case c.recoveredPanic != nil || c.upstreamBodyTruncated:
+	case c.recoveredPanic != nil || c.truncated:
 		return filter.Reply{
-			Status: http.StatusBadGateway, ResponseCodeDetails: "extension_aborted", Cause: failures.CutOff,
+			Status: http.StatusBadGateway, Details: "extension_aborted", Cause: failures.CutOff,
 		}
 	case c.bodyTooLarge:
 		return filter.Reply{
-			Status: http.StatusInternalServerError, ResponseCodeDetails: "extension_answer_too_long",
+			Status: http.StatusInternalServerError, Details: "extension_answer_too_long",
 			Cause:  failures.FilterFailed,
-			Reason: c.middleware.extensionNameForLogs + ": " + errBodyTooLarge.Error(),
+			Reason: c.middleware.logName + ": " + errBodyTooLarge.Error(),
 		}
 	}
 	r := filter.Reply{
-		Status: c.status, Body: string(c.localReplyBody), ResponseCodeDetails: c.middleware.extensionNameForLogs,
+		Status: c.status, Body: string(c.localReplyBody), Details: c.middleware.logName,
 		Cause:  failures.ConfiguredAnswer,
-		Reason: "extension " + c.middleware.extensionNameForLogs + " sent the response",
+		Reason: "extension " + c.middleware.logName + " sent the response",
 	}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
@@ -205,8 +205,8 @@ func (c *call) applyResponseChanges(h *message.Head) bool {
 		return true
 	}
 	// The upstream response had no body.
-	all, err := io.ReadAll(io.LimitReader(body, int64(c.maxLocalReplyBodyBytes)+1))
-	if len(all) > c.maxLocalReplyBodyBytes {
+	all, err := io.ReadAll(io.LimitReader(body, int64(c.maxReplyBytes)+1))
+	if len(all) > c.maxReplyBytes {
 		c.mu.Lock()
 		c.bodyTooLarge = true
 		c.mu.Unlock()
@@ -224,7 +224,7 @@ func (c *call) applyResponseChanges(h *message.Head) bool {
 func (c *call) isUpstreamBodyTruncated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.upstreamBodyTruncated
+	return c.truncated
 }
 
 // responseWriter is the [http.ResponseWriter] that is passed to the middleware.
@@ -256,10 +256,10 @@ func (c *call) beginResponse(status int) {
 	}
 	c.status = status
 	switch {
-	case c.requestPassedToNextHandler == nil:
+	case c.nextRequest == nil:
 	case c.middlewareRunning && c.response != nil && !c.requestEnded:
 		c.headersSent = true
-		c.pauseMiddlewareUntilResumed(nil)
+		c.pause(nil)
 	default:
 		c.isLocalReply = true
 	}
@@ -270,11 +270,11 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch c.beginResponse(http.StatusOK); {
-	case c.forwardResponseUnchanged && c.headersSent: // the upstream response passed through
+	case c.passThrough && c.headersSent: // the upstream response passed through
 	case c.requestEnded || c.middlewareReturned:
 		return 0, errRequestEnded
 	case !c.headersSent:
-		if c.bodyTooLarge = c.bodyTooLarge || len(c.localReplyBody)+len(p) > c.maxLocalReplyBodyBytes; c.bodyTooLarge {
+		if c.bodyTooLarge = c.bodyTooLarge || len(c.localReplyBody)+len(p) > c.maxReplyBytes; c.bodyTooLarge {
 			return 0, errBodyTooLarge
 		}
 		if !c.reserveMemory(2 * len(p)) { // The reply has a copy.
@@ -282,7 +282,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 		}
 		c.localReplyBody = append(c.localReplyBody, p...)
 	case len(p) > 0:
-		c.pauseMiddlewareUntilResumed(p)
+		c.pause(p)
 	}
 	return len(p), nil
 }
@@ -294,7 +294,7 @@ var errRequestEnded = errors.New("request has already ended")
 func (w *responseWriter) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.requestPassedToNextHandler != nil {
+	if w.nextRequest != nil {
 		(*call)(w).beginResponse(http.StatusOK)
 	}
 }

@@ -33,7 +33,7 @@ func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		x.Record.TraceID, x.Record.SpanID, x.Record.Sampled = traceID, "b7ad6b7169203331", true
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("Request() replied %v, want Continue", x.TakePendingLocalReply())
+			t.Fatalf("Request() replied %v, want Continue", x.TakeReply())
 		}
 		filtertest.GetFakeCallbacks(x).EndRequest()
 		got := span.SpanContext()

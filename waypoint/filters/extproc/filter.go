@@ -65,14 +65,14 @@ const (
 	defaultDeferredCloseTimeout = 5 * time.Second
 )
 
-// NewHTTPFilterCompiler returns the compiler for the ext_proc HTTP filter.
-func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for the ext_proc HTTP filter.
+func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	if o.RouteOptions.Format.CEL == nil { // an environment without node attributes
 		o.RouteOptions.Format.CEL = cel.NewEnv(nil)
 	}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *extprocv3.ExternalProcessor) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTPFilter, error) {
 			return compile(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
@@ -88,27 +88,27 @@ type routeOverridableSettings struct {
 	// dynamic metadata namespaces that the processor receives and that it may
 	// write.
 	forwardedMetadataNamespaces, receivedMetadataNamespaces []string
-	requestAndResponseAttributes                            [2]celAttributePrograms // by direction
+	attributes                                              [2]celAttributePrograms // by direction
 	// nil for a gRPC processor.
 	httpService *rpc.HTTPService
 }
 
 type httpFilter struct {
-	*deps.FilterDependencies
+	*deps.Deps
 	routeOverridableSettings
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 
 	messageTimeout, maxMessageTimeout time.Duration
 	deferredCloseTimeout              time.Duration
 	errorStatus                       int
-	sendBodyWithoutWaiting            bool
+	eagerBody                         bool
 	observabilityMode                 bool
 	disableImmediateResponse          bool
 	allowContentLengthHeader          bool
 	routeCacheAction                  extprocv3.ExternalProcessor_RouteCacheAction
 	allowModeOverride                 bool
-	allowedOverrideModes              []processingMode
+	allowedModes                      []processingMode
 
 	mutationRules                     *callout.MutationRules
 	allowedHeaders, disallowedHeaders route.NameMatcher // forward_rules
@@ -116,13 +116,11 @@ type httpFilter struct {
 	incCounter func(counter string)
 }
 
-func compile(
-	base string, name filter.ConfiguredFilterName, c *extprocv3.ExternalProcessor, o *deps.FilterDependencies,
-) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
-		FilterDependencies: o, ConfiguredFilterName: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		Deps: o, Named: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
-		sendBodyWithoutWaiting:   c.GetSendBodyWithoutWaitingForHeaderResponse(),
+		eagerBody:                c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observabilityMode:        c.GetObservabilityMode(),
 		disableImmediateResponse: c.GetDisableImmediateResponse(),
 		allowContentLengthHeader: c.GetAllowContentLengthHeader(),
@@ -184,7 +182,7 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 		if err != nil {
 			return fmt.Errorf("allowed_override_modes.%w", err)
 		}
-		f.allowedOverrideModes = append(f.allowedOverrideModes, allowed)
+		f.allowedModes = append(f.allowedModes, allowed)
 	}
 	return nil
 }
@@ -202,7 +200,7 @@ func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.Extern
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.requestAndResponseAttributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL,
+	if f.attributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL,
 		c.GetRequestAttributes(),
 		c.GetResponseAttributes()); err != nil {
 		return err
@@ -225,7 +223,7 @@ type routeConfig struct {
 	overriddenSettings routeOverridableSettings
 }
 
-func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.FilterDependencies) (_ any, err error) {
+func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
 	r := &routeConfig{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.overrides.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would " +
@@ -243,7 +241,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.FilterDependencies) (_ a
 		// HTTP/2 header names are lower case.
 		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h))
 	}
-	r.overriddenSettings.requestAndResponseAttributes, _, err = compileAttributes(o.RouteOptions.Format.CEL,
+	r.overriddenSettings.attributes, _, err = compileAttributes(o.RouteOptions.Format.CEL,
 		r.overrides.GetRequestAttributes(),
 		r.overrides.GetResponseAttributes())
 	return r, err
@@ -293,55 +291,55 @@ func (r *routeConfig) overrideFilterSettings(s *routeOverridableSettings) {
 	if n := r.overrides.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
 		s.receivedMetadataNamespaces = n.GetUntyped()
 	}
-	for k, a := range r.overriddenSettings.requestAndResponseAttributes {
+	for k, a := range r.overriddenSettings.attributes {
 		if len(a) > 0 {
-			s.requestAndResponseAttributes[k] = a
+			s.attributes[k] = a
 		}
 	}
 }
 
 // Request implements [filter.HTTPFilter]. It sends the request to the processor
 // and applies the processor's response.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := f.settingsFor(x)
 	if s == nil || s.processingMode.isProcessingDisabled() {
 		return filter.Continue
 	}
 	c := f.startSession(s, x)
-	action := c.sendToProcessorAndApplyReply(dirRequest, x.Request)
+	action := c.sendAndApply(dirRequest, x.Request)
 	if action == filter.Continue && !c.isStopped() {
-		f.ExternalServiceOutages.RecordCall("the external processor", c.clusterName(), false, nil)
+		f.Outages.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }
 
-func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *processorSession {
+func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *session {
 	c := newProcessorSession(f, s, x)
-	x.SetFilterPrivateData(f, c)
+	x.SetPrivateData(f, c)
 	x.OnEnd(c.close)
 	return c
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
-	if s := f.settingsFor(x); s != nil && !s.processingMode[dirResponse].sendsNothingToProcessor() {
+	if s := f.settingsFor(x); s != nil && !s.processingMode[dirResponse].sendsNothing() {
 		f.startSession(s, x)
 		f.Response(x)
 	}
 }
 
-// Response implements [filter.ResponseHeaderFilter]. It sends the response to
-// the processor and applies the processor's changes.
+// Response implements [filter.Responder]. It sends the response to the
+// processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.FilterPrivateData(f).(*processorSession); ok && !c.isStopped() {
-		c.sendToProcessorAndApplyReply(dirResponse, x.Response)
+	if c, ok := x.PrivateData(f).(*session); ok && !c.isStopped() {
+		c.sendAndApply(dirResponse, x.Response)
 	}
 }
 
 // Finish implements [filter.RequestEndObserver]. It reports a failure during a
 // streamed body, whose goroutine cannot use x.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if c, ok := x.FilterPrivateData(f).(*processorSession); ok {
+	if c, ok := x.PrivateData(f).(*session); ok {
 		c.recordFailOpen(x)
 	}
 }

@@ -105,7 +105,7 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTPFilt
 		},
 	}}})
 	return MustCompile(t,
-		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: m}), "processor",
+		NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats(), Clusters: m}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
 }
@@ -176,7 +176,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 			GetFakeCallbacks(x).Body = []byte("hello")
 			status := 0
 			if f.Request(x) == filter.Stop {
-				status = x.TakePendingLocalReply().Status
+				status = x.TakeReply().Status
 			}
 			body := ""
 			if status == 0 {
@@ -232,7 +232,7 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
 	f.Request(x)
-	c := x.FilterPrivateData(f).(*processorSession)
+	c := x.PrivateData(f).(*session)
 	GetFakeCallbacks(x).EndRequest()
 	select {
 	case <-c.ctx.Done():
@@ -250,7 +250,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "only headers can be sent",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"disable_clear_route_cache":true,"route_cache_action":"CLEAR"}`:                          "route_cache_action",
 	} {
-		_, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("a",
+		_, err := NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats()}).New("a",
 			ParseJSON(t, &extprocv3.ExternalProcessor{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want it to mention %s", config, err, want)
@@ -265,13 +265,13 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
 	f := MustCompile(t,
-		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
+		NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats(), Clusters: clusters}), "processor",
 		ParseJSON(t, &extprocv3.ExternalProcessor{},
 			`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+
 				`","stat_prefix":"a"}},"observability_mode":true}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
-		t.Fatalf("the request does not go on: %+v", x.TakePendingLocalReply())
+		t.Fatalf("the request does not go on: %+v", x.TakeReply())
 	}
 	GetFakeCallbacks(x).EndRequest()
 	select {
@@ -286,7 +286,7 @@ func TestObservabilityModeWorksWithoutCluster(t *testing.T) {
 // reject a stream with upper-case header names.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{responseScript: []string{`{"request_headers":{}}`}}).startFilter(t, "")
-	config, err := NewHTTPFilterCompiler(deps.FilterDependencies{}).NewPerRouteConfig(ParseJSON(t,
+	config, err := NewHTTPCompiler(deps.Deps{}).NewPerRouteConfig(ParseJSON(t,
 		&extprocv3.ExtProcPerRoute{},
 		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
 	if err != nil {
@@ -295,10 +295,10 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	defer GetFakeCallbacks(x).EndRequest()
-	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadataPairs; len(got) != 2 {
+	if got := f.(*httpFilter).settingsFor(x).grpcService.InitialMetadata; len(got) != 2 {
 		t.Fatalf("initial metadata = %q, want one pair", got)
 	}
 	if f.Request(x) != filter.Continue {
-		t.Errorf("the request does not go on: %+v", x.TakePendingLocalReply())
+		t.Errorf("the request does not go on: %+v", x.TakeReply())
 	}
 }

@@ -15,7 +15,7 @@ import (
 // sendOverHTTP sends q to a processor that is configured with http_service, and
 // queues its response. q is sent as JSON in the body of a POST request, and the
 // response body is JSON too.
-func (c *processorSession) sendOverHTTP(q *procRequest) error {
+func (c *session) sendOverHTTP(q *procRequest) error {
 	body, err := protojson.Marshal(q)
 	if err != nil {
 		return err

@@ -51,7 +51,7 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 		}
 		removable := h
 		// A message without content-length is still framed correctly.
-		removable.AllowContentLengthChange = true
+		removable.AllowLengthChange = true
 		removable.Del(name)
 	}
 	for _, o := range m.GetSetHeaders() {

@@ -23,19 +23,19 @@ const maxObservabilityQueueLen = 64
 // sendInObservabilityMode sends the request or response with the headers h to
 // an external processor in observability_mode. The request or response
 // continues without waiting for the processor.
-func (c *processorSession) sendInObservabilityMode(s httpDirection, h *message.Head) filter.FilterChainAction {
+func (c *session) sendInObservabilityMode(s httpDirection, h *message.Head) filter.Action {
 	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
 			return action
 		}
 	}
-	if c.observabilityModeQueue == nil {
-		c.observabilityModeQueue = make(chan observabilityModeMessage, maxObservabilityQueueLen)
+	if c.observed == nil {
+		c.observed = make(chan observabilityModeMessage, maxObservabilityQueueLen)
 		go c.runObservabilityModeSender()
 	}
 	p, hasBody := c.mode[s], c.exchange.HasBody()
 	if p.sendHeaders {
-		c.enqueueInObservabilityMode(c.headersRequest(s, h, !hasBody))
+		c.observe(c.headersRequest(s, h, !hasBody))
 	}
 	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
 		c.exchange.AddBodyFilter(&bodyObserver{session: c, direction: s, httpMessageSendModes: p})
@@ -55,9 +55,9 @@ type observabilityModeMessage struct {
 // runObservabilityModeSender is the loop that sends queued messages to an
 // external processor in observability_mode. After the HTTP request has ended
 // and the queue is empty, it closes the gRPC stream and returns.
-func (c *processorSession) runObservabilityModeSender() {
+func (c *session) runObservabilityModeSender() {
 	var err error
-	for o := range c.observabilityModeQueue {
+	for o := range c.observed {
 		if err == nil {
 			err = c.send(o.request)
 		}
@@ -69,7 +69,7 @@ func (c *processorSession) runObservabilityModeSender() {
 
 // observabilityStreamError returns the reason why messages cannot reach the
 // observing processor, or nil if none is known yet. It does not block.
-func (c *processorSession) observabilityStreamError() error {
+func (c *session) observabilityStreamError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	byAddress := c.grpcService != nil && c.grpcService.DirectTarget != nil
@@ -80,15 +80,15 @@ func (c *processorSession) observabilityStreamError() error {
 	return c.err
 }
 
-// enqueueInObservabilityMode queues q for the observing processor. If the queue
-// is full or memory is short, it drops q and all later messages of the request.
-func (c *processorSession) enqueueInObservabilityMode(q *procRequest) {
+// observe queues q for the observing processor. If the queue is full or memory
+// is short, it drops q and all later messages of the request.
+func (c *session) observe(q *procRequest) {
 	if c.observabilityQueueOverflowed.Load() {
 		return
 	}
 	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.TryReserve(size) {
 		select {
-		case c.observabilityModeQueue <- observabilityModeMessage{q, size}:
+		case c.observed <- observabilityModeMessage{q, size}:
 			return
 		default:
 			c.parentFilter.MemoryBudget.Release(size)
@@ -101,7 +101,7 @@ func (c *processorSession) enqueueInObservabilityMode(q *procRequest) {
 // A bodyObserver is a body filter that copies the body and the trailers to an
 // observing processor.
 type bodyObserver struct {
-	session   *processorSession
+	session   *session
 	direction httpDirection
 	httpMessageSendModes
 }
@@ -110,10 +110,10 @@ type bodyObserver struct {
 func (o *bodyObserver) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	last := trailers != nil && trailers.Len() == 0
 	if o.bodyMode == extprocv3.ProcessingMode_STREAMED && (len(p) > 0 || last) {
-		o.session.enqueueInObservabilityMode(o.session.newBodyProcessingRequest(o.direction, bytes.Clone(p), last))
+		o.session.observe(o.session.bodyRequest(o.direction, bytes.Clone(p), last))
 	}
 	if trailers != nil && !last && o.sendTrailers {
-		o.session.enqueueInObservabilityMode(o.session.trailersRequest(o.direction, trailers))
+		o.session.observe(o.session.trailersRequest(o.direction, trailers))
 	}
 	return p, nil
 }

@@ -19,10 +19,9 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// sendToProcessorAndApplyReply sends the message with the headers h to the
-// processor, as the processing mode requires, and applies the processor's
-// responses.
-func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *message.Head) filter.FilterChainAction {
+// sendAndApply sends the message with the headers h to the processor, as the
+// processing mode requires, and applies the processor's responses.
+func (c *session) sendAndApply(s httpDirection, h *message.Head) filter.Action {
 	c.saveMetadataForProcessor(s)
 	if c.parentFilter.observabilityMode {
 		return c.sendInObservabilityMode(s, h)
@@ -35,7 +34,7 @@ func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *mess
 	var early *streamedBody
 	if p.sendHeaders {
 		startBody := func() {
-			if early == nil && hasBody && (p.isDuplex() || c.parentFilter.sendBodyWithoutWaiting && p.isStreamed()) {
+			if early == nil && hasBody && (p.isDuplex() || c.parentFilter.eagerBody && p.isStreamed()) {
 				early = c.newStreamedBody(s)
 			}
 		}
@@ -45,7 +44,7 @@ func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *mess
 			replaced, err = c.applyHeadersResponse(s, h, a, early)
 		}
 		if action := c.actionForError(err,
-			early != nil && early.wouldLoseDataIfProcessorFails()); action != filter.Continue ||
+			early != nil && early.holdsData()); action != filter.Continue ||
 			replaced {
 			return action
 		}
@@ -76,7 +75,7 @@ func (c *processorSession) sendToProcessorAndApplyReply(s httpDirection, h *mess
 // sent part of the body to the processor without keeping a copy, so that the
 // request cannot continue without the processor. actionForError must run on the
 // request's goroutine.
-func (c *processorSession) actionForError(err error, bodyLost bool) filter.FilterChainAction {
+func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
@@ -91,7 +90,7 @@ func (c *processorSession) actionForError(err error, bodyLost bool) filter.Filte
 
 // recordFailOpen reports to x if the request has continued without the
 // processor.
-func (c *processorSession) recordFailOpen(x *filter.Exchange) {
+func (c *session) recordFailOpen(x *filter.Exchange) {
 	if err := c.failedOpen.Load(); err != nil {
 		x.RecordFailOpen(failures.FilterFailed, "the external processor "+c.clusterName()+" failed: "+(*err).Error())
 	}
@@ -101,15 +100,14 @@ func (c *processorSession) recordFailOpen(x *filter.Exchange) {
 // attributes to send to the external processor. s selects the HTTP request or
 // the response. A snapshot is needed because the goroutines that stream bodies
 // must not access the [filter.Exchange].
-func (c *processorSession) saveMetadataForProcessor(s httpDirection) {
+func (c *session) saveMetadataForProcessor(s httpDirection) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
 		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
 			return m
 		}
 		return c.exchange.Conn.Metadata.NamespaceAsStruct(name)
 	})
-	c.attributesToSendByDirection[s] = c.requestAndResponseAttributes[s].evaluateForRequest(c.exchange.Record,
-		c.exchange.Response)
+	c.unsentAttributes[s] = c.attributes[s].evaluateForRequest(c.exchange.Record, c.exchange.Response)
 }
 
 // newRequest returns a ProcessingRequest with the common fields set. The caller
@@ -117,19 +115,19 @@ func (c *processorSession) saveMetadataForProcessor(s httpDirection) {
 // the HTTP request or the response. Only the first message for each of the two
 // includes the attributes. newRequest also records that the processor has been
 // sent data for s.
-func (c *processorSession) newRequest(s httpDirection) *procRequest {
+func (c *session) newRequest(s httpDirection) *procRequest {
 	q := &procRequest{
-		MetadataContext: c.metadataContext[s], Attributes: c.attributesToSendByDirection[s],
+		MetadataContext: c.metadataContext[s], Attributes: c.unsentAttributes[s],
 		ObservabilityMode: c.parentFilter.observabilityMode,
 	}
-	c.attributesToSendByDirection[s] = nil
+	c.unsentAttributes[s] = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.startedSendingByDirection[s] = true
 	return q
 }
 
-func (c *processorSession) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
+func (c *session) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
@@ -140,7 +138,7 @@ func (c *processorSession) headersRequest(s httpDirection, h *message.Head, end 
 	return q
 }
 
-func (c *processorSession) newBodyProcessingRequest(s httpDirection, b []byte, end bool) *procRequest {
+func (c *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest {
 	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
@@ -150,7 +148,7 @@ func (c *processorSession) newBodyProcessingRequest(s httpDirection, b []byte, e
 	return q
 }
 
-func (c *processorSession) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
+func (c *session) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
 	q, part := c.newRequest(s),
 		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
@@ -166,7 +164,7 @@ func (c *processorSession) trailersRequest(s httpDirection, t *header.Fields) *p
 // for example request_headers and response_headers. s selects the field that
 // must be set. If that field is nil, the result is a spuriousMessageError that
 // mentions partName, such as "the headers".
-func expectResponse[T any](c *processorSession, s httpDirection, partName string, parts ...*T) (*T, error) {
+func expectResponse[T any](c *session, s httpDirection, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
@@ -177,7 +175,7 @@ func expectResponse[T any](c *processorSession, s httpDirection, partName string
 // messageTimeout returns how long the external processor may take to respond
 // about the HTTP request or response, as selected by s. It returns 0, which
 // means no timeout, in FULL_DUPLEX_STREAMED mode.
-func (c *processorSession) messageTimeout(s httpDirection) time.Duration {
+func (c *session) messageTimeout(s httpDirection) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
 	}
@@ -188,7 +186,7 @@ func (c *processorSession) messageTimeout(s httpDirection) time.Duration {
 // response. If q carries headers, the callback startBody is not nil, and
 // roundTrip calls it after sending q and before waiting. roundTrip must be
 // called on the request's goroutine.
-func (c *processorSession) roundTrip(s httpDirection, q *procRequest, startBody func()) (*procResponse, error) {
+func (c *session) roundTrip(s httpDirection, q *procRequest, startBody func()) (*procResponse, error) {
 	if !c.exchange.OnAbort(c.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
@@ -218,8 +216,8 @@ func (c *processorSession) roundTrip(s httpDirection, q *procRequest, startBody 
 
 // overrideMode applies the processor's mode override m if the configuration
 // allows it, and reports whether it did.
-func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
-	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.sendBodyWithoutWaiting ||
+func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
+	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.eagerBody ||
 		c.parentFilter.processingMode[dirRequest].isDuplex() ||
 		c.parentFilter.processingMode[dirResponse].isDuplex() {
 		return false
@@ -239,7 +237,7 @@ func (c *processorSession) overrideMode(m *extprocv3.ProcessingMode) bool {
 // The result replaced is true if the processor's status is
 // CONTINUE_AND_REPLACE. The original body and trailers are then not sent to the
 // processor.
-func (c *processorSession) applyHeadersResponse(
+func (c *session) applyHeadersResponse(
 	s httpDirection, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
 	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
@@ -255,7 +253,7 @@ func (c *processorSession) applyHeadersResponse(
 	}
 	length := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || c.parentFilter.allowContentLengthHeader
 	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
-		AllowContentLengthChange: length},
+		AllowLengthChange: length},
 		m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
@@ -293,7 +291,7 @@ func (c *processorSession) applyHeadersResponse(
 
 // storeReturnedDynamicMetadata stores the dynamic metadata from the processor's
 // response, for the namespaces that the processor may write.
-func (c *processorSession) storeReturnedDynamicMetadata(a *procResponse) {
+func (c *session) storeReturnedDynamicMetadata(a *procResponse) {
 	for _, name := range c.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
 			c.exchange.Metadata.Merge(name, s)
@@ -305,7 +303,7 @@ func (c *processorSession) storeReturnedDynamicMetadata(a *procResponse) {
 // routed again. It does so only if the external processor has changed the
 // request headers, and either the processor's response or route_cache_action
 // calls for it.
-func (c *processorSession) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
+func (c *session) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
@@ -323,7 +321,7 @@ func (c *processorSession) maybeClearRoute(s httpDirection, m *servicev3.CommonR
 // processBufferedBody buffers the body, sends it to the processor in one
 // message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
 // much as fits in the buffer.
-func (c *processorSession) processBufferedBody(s httpDirection, h *message.Head) filter.FilterChainAction {
+func (c *session) processBufferedBody(s httpDirection, h *message.Head) filter.Action {
 	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
 	bufferLimit := c.exchange.BodyLimit()
 	limit := bufferLimit
@@ -345,13 +343,13 @@ func (c *processorSession) processBufferedBody(s httpDirection, h *message.Head)
 		return c.exchange.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the external processor"))
 	}
 	trailers := c.exchange.Trailer()
-	a, err := c.roundTrip(s, c.newBodyProcessingRequest(s, body, complete && trailers == nil), nil)
+	a, err := c.roundTrip(s, c.bodyRequest(s, body, complete && trailers == nil), nil)
 	if err == nil {
 		err = c.applyBodyResponse(s, h, a, len(body), partial)
 	}
 	if err == nil && trailers != nil && c.mode[s].sendTrailers {
 		if a, err = c.roundTrip(s, c.trailersRequest(s, trailers), nil); err == nil {
-			err = c.applyTrailersResponse(s, trailers, a)
+			err = c.applyTrailers(s, trailers, a)
 		}
 	}
 	return c.actionForError(err, false)
@@ -360,7 +358,7 @@ func (c *processorSession) processBufferedBody(s httpDirection, h *message.Head)
 // applyBodyResponse applies the processor's response to a buffered body.
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
-func (c *processorSession) applyBodyResponse(
+func (c *session) applyBodyResponse(
 	s httpDirection, h *message.Head, a *procResponse, sentBytes int, partial bool,
 ) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
@@ -370,7 +368,7 @@ func (c *processorSession) applyBodyResponse(
 	c.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
 	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
-		AllowContentLengthChange: !partial},
+		AllowLengthChange: !partial},
 		m.GetHeaderMutation(), false); err != nil {
 		return err
 	}
@@ -391,14 +389,14 @@ func (c *processorSession) applyBodyResponse(
 	case !changed:
 	case partial:
 		h.Fields.Del(header.ContentLength)
-		c.exchange.AddBodyFilter(&bodyPrefixReplacer{prefixBytesLeftToDrop: sentBytes, replacement: body})
+		c.exchange.AddBodyFilter(&bodyPrefixReplacer{dropBytes: sentBytes, replacement: body})
 	default:
 		c.exchange.SetBody(body)
 	}
 	return nil
 }
 
-func (c *processorSession) applyTrailersResponse(s httpDirection, t *header.Fields, a *procResponse) error {
+func (c *session) applyTrailers(s httpDirection, t *header.Fields, a *procResponse) error {
 	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
 	if err != nil {
 		return err
@@ -409,15 +407,15 @@ func (c *processorSession) applyTrailersResponse(s httpDirection, t *header.Fiel
 // A bodyPrefixReplacer is a body filter that replaces the first bytes of a
 // body.
 type bodyPrefixReplacer struct {
-	prefixBytesLeftToDrop int
-	replacement           []byte
+	dropBytes   int
+	replacement []byte
 }
 
 // Data implements [filter.BodyFilter].
 func (f *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	n := min(f.prefixBytesLeftToDrop, len(p))
-	f.prefixBytesLeftToDrop -= n
-	if f.prefixBytesLeftToDrop > 0 || f.replacement == nil {
+	n := min(f.dropBytes, len(p))
+	f.dropBytes -= n
+	if f.dropBytes > 0 || f.replacement == nil {
 		return p[n:], nil
 	}
 	out := slices.Concat(f.replacement, p[n:])

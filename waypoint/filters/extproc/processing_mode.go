@@ -36,19 +36,18 @@ func (p httpMessageSendModes) isStreamed() bool {
 	return p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
-// sendsNothingToProcessor reports whether no part of the message is sent to the
-// processor.
-func (p httpMessageSendModes) sendsNothingToProcessor() bool {
+// sendsNothing reports whether no part of the message is sent to the processor.
+func (p httpMessageSendModes) sendsNothing() bool {
 	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
 }
 
 func (m processingMode) isProcessingDisabled() bool {
-	return m[dirRequest].sendsNothingToProcessor() && m[dirResponse].sendsNothingToProcessor()
+	return m[dirRequest].sendsNothing() && m[dirResponse].sendsNothing()
 }
 
 func (m processingMode) sendsOnlyHeaders() bool {
 	for _, p := range m {
-		if p.sendHeaders = false; !p.sendsNothingToProcessor() {
+		if p.sendHeaders = false; !p.sendsNothing() {
 			return false
 		}
 	}
@@ -111,10 +110,10 @@ func (f *httpFilter) allowsMode(m processingMode) bool {
 		return false
 	}
 	m[dirRequest].sendHeaders = false
-	for _, a := range f.allowedOverrideModes {
+	for _, a := range f.allowedModes {
 		if a[dirRequest].sendHeaders = false; a == m {
 			return true
 		}
 	}
-	return len(f.allowedOverrideModes) == 0
+	return len(f.allowedModes) == 0
 }

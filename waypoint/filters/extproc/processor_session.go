@@ -34,11 +34,11 @@ type (
 	procResponse = servicev3.ProcessingResponse
 )
 
-// A processorSession is the ext_proc stream for one HTTP request and its
-// response, together with its state. Several goroutines use it concurrently:
-// the request's goroutine, and those that stream the request body and the
-// response body.
-type processorSession struct {
+// A session is the ext_proc stream for one HTTP request and its response,
+// together with its state. Several goroutines use it concurrently: the
+// request's goroutine, and those that stream the request body and the response
+// body.
+type session struct {
 	parentFilter *httpFilter
 	*routeOverridableSettings
 	// exchange and mode may be used only on the request's goroutine.
@@ -51,21 +51,21 @@ type processorSession struct {
 	// specify the body modes and make the stream part of the request's trace.
 	protocolConfig *servicev3.ProtocolConfiguration
 	traceHeaders   header.Fields
-	// metadataContext and attributesToSendByDirection are sent to the processor
-	// with the messages of each direction. attributesToSendByDirection is
-	// cleared once it has been sent.
-	metadataContext             [2]*corev3.Metadata
-	attributesToSendByDirection [2]map[string]*structpb.Struct
+	// metadataContext and unsentAttributes are sent to the processor with the
+	// messages of each direction. unsentAttributes is cleared once it has been
+	// sent.
+	metadataContext  [2]*corev3.Metadata
+	unsentAttributes [2]map[string]*structpb.Struct
 
 	failedOpen atomic.Pointer[error] // why the request continues without the processor
 
 	sendMu sync.Mutex // held while sending
 	stream *rpc.Stream
-	// firstMessageKeptForRetry is the first request of the stream. It is kept
-	// until a second one is sent, so that it can be resent if the processor
-	// never saw the stream.
-	firstMessageKeptForRetry *procRequest
-	sendClosed               bool // nothing more may be sent
+	// firstMessage is the first request of the stream. It is kept until a
+	// second one is sent, so that it can be resent if the processor never saw
+	// the stream.
+	firstMessage *procRequest
+	sendClosed   bool // nothing more may be sent
 	// closeTimer limits how long the processor may take to close its side of
 	// the stream. It is nil until the proxy has closed its own side.
 	closeTimer *time.Timer
@@ -79,7 +79,7 @@ type processorSession struct {
 	// observabilityDrainTimer cancels the stream of an observing processor that
 	// does not catch up after the request has ended.
 	observabilityDrainTimer *time.Timer
-	observabilityModeQueue  chan observabilityModeMessage // used only in observability_mode
+	observed                chan observabilityModeMessage // used only in observability_mode
 	// Too slow, so later messages are dropped.
 	observabilityQueueOverflowed atomic.Bool
 
@@ -87,10 +87,10 @@ type processorSession struct {
 	stateChanged              sync.Cond
 	queuedResponses           [2][]*procResponse // received but not yet consumed
 	queuedResponseBytes       int
-	replyWaiterByDirection    [2]*processorReplyWaiter
+	waiters                   [2]*processorReplyWaiter
 	startedSendingByDirection [2]bool // the processor has been sent a part
 	isBodyReaderClosed        [2]bool
-	discardRepliesByDirection [2]bool // responses about the message are dropped
+	discardReplies            [2]bool // responses about the message are dropped
 	immediateResponse         *servicev3.ImmediateResponse
 	err                       error // why the stream ended; io.EOF if cleanly
 	processingStopped         bool  // further responses are ignored
@@ -115,12 +115,12 @@ const maxQueuedResponseBytes = 1 << 20
 // any body that it was sent.
 const defaultMaxMessageBytes = 4 << 20
 
-func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *processorSession {
-	c := &processorSession{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
+func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *session {
+	c := &session{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
 			RequestBodyMode:                         s.processingMode[dirRequest].bodyMode,
 			ResponseBodyMode:                        s.processingMode[dirResponse].bodyMode,
-			SendBodyWithoutWaitingForHeaderResponse: f.sendBodyWithoutWaiting,
+			SendBodyWithoutWaitingForHeaderResponse: f.eagerBody,
 		}}
 	c.responseMemory, c.maxMessageBytes = x.NewReservation(),
 		max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedResponseBytes)
@@ -137,12 +137,12 @@ func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.E
 var errRequestEnded = errors.New("request has already ended")
 
 // close ends the session. It is called when the request ends.
-func (c *processorSession) close() {
+func (c *session) close() {
 	c.stop()
-	if c.observabilityModeQueue != nil {
+	if c.observed != nil {
 		c.observabilityDrainTimer = time.AfterFunc(c.parentFilter.deferredCloseTimeout,
 			func() { c.cancel(errRequestEnded) })
-		close(c.observabilityModeQueue) // queued messages are still sent
+		close(c.observed) // queued messages are still sent
 		return
 	}
 	c.closeStream()
@@ -151,7 +151,7 @@ func (c *processorSession) close() {
 // stop ends the processing, so that no more messages are sent to the processor,
 // and wakes all waiters. It reports whether the session had already been
 // stopped.
-func (c *processorSession) stop() (wasStopped bool) {
+func (c *session) stop() (wasStopped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wasStopped, c.processingStopped = c.processingStopped, true
@@ -161,7 +161,7 @@ func (c *processorSession) stop() (wasStopped bool) {
 
 // closeStream closes the sending side of the stream, and gives the processor a
 // grace period to close its side.
-func (c *processorSession) closeStream() {
+func (c *session) closeStream() {
 	grace := time.Second // as in Envoy
 	if c.parentFilter.observabilityMode {
 		grace = c.parentFilter.deferredCloseTimeout
@@ -187,7 +187,7 @@ func (c *processorSession) closeStream() {
 
 // isStopped reports whether the session has stopped sending messages to the
 // processor.
-func (c *processorSession) isStopped() bool {
+func (c *session) isStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.processingStopped
@@ -195,7 +195,7 @@ func (c *processorSession) isStopped() bool {
 
 // send sends q to the processor, and opens the stream if necessary. A failure
 // of the stream is also reported to the goroutine that waits for the response.
-func (c *processorSession) send(q *procRequest) error {
+func (c *session) send(q *procRequest) error {
 	if c.httpService != nil {
 		return c.sendOverHTTP(q)
 	}
@@ -206,7 +206,7 @@ func (c *processorSession) send(q *procRequest) error {
 	}
 	c.parentFilter.incCounter("stream_msgs_sent")
 	if c.stream != nil {
-		c.firstMessageKeptForRetry = nil
+		c.firstMessage = nil
 		return c.stream.Send(q)
 	}
 	c.parentFilter.incCounter("streams_started")
@@ -222,12 +222,12 @@ func (c *processorSession) send(q *procRequest) error {
 		c.recordStreamEnd(err)
 		return err
 	}
-	c.stream, c.firstMessageKeptForRetry = stream, q
+	c.stream, c.firstMessage = stream, q
 	go c.receiveLoop(stream)
 	return nil
 }
 
-func (c *processorSession) openStream(q *procRequest) (*rpc.Stream, error) {
+func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
 	return c.grpcService.Open(c.ctx, c.parentFilter.Clusters, grpcProcessMethodPath, q, func(h *message.Head) {
 		h.Fields.CopyFrom(&c.traceHeaders)
 	})
@@ -235,7 +235,7 @@ func (c *processorSession) openStream(q *procRequest) (*rpc.Stream, error) {
 
 // receiveLoop receives and queues the processor's responses until the stream s
 // ends.
-func (c *processorSession) receiveLoop(s *rpc.Stream) {
+func (c *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
 	limit := rpc.ResponseBodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
 		if !c.responseMemory.Grow(2 * n) { // Decoding makes a copy.
@@ -246,7 +246,7 @@ func (c *processorSession) receiveLoop(s *rpc.Stream) {
 	}}
 	for {
 		a := &procResponse{}
-		s.ReceivedMessageSizeLimit = limit
+		s.MaxReceiveBytes = limit
 		err := s.Receive(a)
 		c.responseMemory.Grow(-receiving)
 		receiving = 0
@@ -261,8 +261,8 @@ func (c *processorSession) receiveLoop(s *rpc.Stream) {
 		c.sendMu.Lock()
 		s.Close()
 		// The processor was closing the connection.
-		if q := c.firstMessageKeptForRetry; q != nil && rpc.IsUnprocessedCallError(err) && !c.sendClosed {
-			c.firstMessageKeptForRetry = nil
+		if q := c.firstMessage; q != nil && rpc.IsUnprocessedCallError(err) && !c.sendClosed {
+			c.firstMessage = nil
 			if s, err = c.openStream(q); err == nil {
 				c.stream = s
 				c.sendMu.Unlock()
@@ -283,7 +283,7 @@ func (c *processorSession) receiveLoop(s *rpc.Stream) {
 
 // recordStreamEnd records that the processor's stream has ended with err, and
 // wakes all waiters.
-func (c *processorSession) recordStreamEnd(err error) {
+func (c *session) recordStreamEnd(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err == nil {
@@ -308,7 +308,7 @@ func estimateQueuedResponseBytes(a *procResponse) int {
 
 // enqueueResponse queues a response from the processor for the goroutine that
 // waits for it. It blocks while the queue is over its size limit.
-func (c *processorSession) enqueueResponse(a *procResponse) {
+func (c *session) enqueueResponse(a *procResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.processingStopped || c.parentFilter.observabilityMode {
@@ -330,10 +330,10 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.startedSendingByDirection[s] || a.GetResponse() == nil && c.replyWaiterByDirection[s] == nil {
+	if !c.startedSendingByDirection[s] || a.GetResponse() == nil && c.waiters[s] == nil {
 		s = 1 - s
 	}
-	if c.discardRepliesByDirection[s] {
+	if c.discardReplies[s] {
 		return
 	}
 	size := estimateQueuedResponseBytes(a)
@@ -347,17 +347,17 @@ func (c *processorSession) enqueueResponse(a *procResponse) {
 	c.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedResponseBytes > maxQueuedResponseBytes && c.replyWaiterByDirection[1-s] == nil &&
+	for c.queuedResponseBytes > maxQueuedResponseBytes && c.waiters[1-s] == nil &&
 		!c.processingStopped &&
-		!c.discardRepliesByDirection[s] {
+		!c.discardReplies[s] {
 		c.stateChanged.Wait()
 	}
 }
 
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
-func (c *processorSession) extendTimeout(d time.Duration) {
-	for _, w := range c.replyWaiterByDirection {
+func (c *session) extendTimeout(d time.Duration) {
+	for _, w := range c.waiters {
 		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
 			d <= c.parentFilter.maxMessageTimeout {
 			w.timeoutExtended = true
@@ -382,13 +382,13 @@ func (immediateResponseError) Error() string { return "external processor sent a
 // nextResponse waits for the external processor's next ProcessingResponse. s
 // selects whether the response must concern the HTTP request or the HTTP
 // response. limit is the timeout, and 0 means no timeout.
-func (c *processorSession) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
+func (c *session) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
 	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
-func (c *processorSession) sendWithTimeout(s httpDirection, q *procRequest) (*processorReplyWaiter, error) {
+func (c *session) sendWithTimeout(s httpDirection, q *procRequest) (*processorReplyWaiter, error) {
 	w := c.startResponseWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
 	c.mu.Lock()
@@ -404,9 +404,7 @@ func (c *processorSession) sendWithTimeout(s httpDirection, q *procRequest) (*pr
 // startResponseWait starts the timer that limits how long the external
 // processor may take to respond. A limit of 0 means no timeout. The caller must
 // pass the result to awaitResponse, which does the actual waiting.
-func (c *processorSession) startResponseWait(
-	s httpDirection, limit time.Duration, sending bool,
-) *processorReplyWaiter {
+func (c *session) startResponseWait(s httpDirection, limit time.Duration, sending bool) *processorReplyWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := &processorReplyWaiter{sendInProgress: sending}
@@ -420,7 +418,7 @@ func (c *processorSession) startResponseWait(
 			c.stateChanged.Broadcast()
 		})
 	}
-	c.replyWaiterByDirection[s] = w
+	c.waiters[s] = w
 	c.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
@@ -428,16 +426,16 @@ func (c *processorSession) startResponseWait(
 // endResponseWait stops waiting for a response from the external processor, and
 // releases the waiter w that startResponseWait returned. The caller must hold
 // c.mu.
-func (c *processorSession) endResponseWait(s httpDirection, w *processorReplyWaiter) {
+func (c *session) endResponseWait(s httpDirection, w *processorReplyWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
-	c.replyWaiterByDirection[s] = nil
+	c.waiters[s] = nil
 }
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
 // and returns the response. After an error, the session cannot be used further.
-func (c *processorSession) awaitResponse(s httpDirection, w *processorReplyWaiter) (*procResponse, error) {
+func (c *session) awaitResponse(s httpDirection, w *processorReplyWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.endResponseWait(s, w)
@@ -472,7 +470,7 @@ func (c *processorSession) awaitResponse(s httpDirection, w *processorReplyWaite
 
 // cancelOnDownstreamAbort cancels the stream and wakes all waiters. It is
 // called when the client disconnects or the request times out.
-func (c *processorSession) cancelOnDownstreamAbort() {
+func (c *session) cancelOnDownstreamAbort() {
 	c.cancel(callout.ErrAborted)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -494,7 +492,7 @@ func (e invalidMutationError) Error() string { return string(e) }
 // processor's stream. It returns nil if the HTTP request or response should
 // continue without the processor. bodyLost is true if the proxy sent part of
 // the body to the processor without keeping a copy, which rules out continuing.
-func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply {
+func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
 		c.parentFilter.incCounter("immediate_responses_sent")
 		return c.immediateReply(immediate.ImmediateResponse)
@@ -522,7 +520,7 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 	}
 	open := c.failOpen && !bodyLost && !isInvalid
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
-		c.parentFilter.ExternalServiceOutages.RecordCall("the external processor", c.clusterName(), !open, err)
+		c.parentFilter.Outages.RecordCall("the external processor", c.clusterName(), !open, err)
 	}
 	if open {
 		c.parentFilter.incCounter("failure_mode_allowed")
@@ -537,16 +535,16 @@ func (c *processorSession) replyForError(err error, bodyLost bool) *filter.Reply
 	var statusErr *rpc.StatusError
 	switch {
 	case errors.Is(err, errMessageTimeout):
-		r.Status, r.ResponseCodeDetails = 504, "ext_proc_error_per-message_timeout_exceeded"
+		r.Status, r.Details = 504, "ext_proc_error_per-message_timeout_exceeded"
 	case isInvalid, isSpurious:
-		r.ResponseCodeDetails = sanitizeResponseCodeDetails(err.Error())
+		r.Details = sanitizeResponseCodeDetails(err.Error())
 	case errors.As(err, &statusErr):
-		r.ResponseCodeDetails = sanitizeResponseCodeDetails(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}",
+		r.Details = sanitizeResponseCodeDetails(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}",
 			statusErr.Code, statusErr.Message))
 	case c.httpService != nil:
-		r.ResponseCodeDetails = "ext_proc_error_HTTP_ERROR"
+		r.Details = "ext_proc_error_HTTP_ERROR"
 	default:
-		r.ResponseCodeDetails = "ext_proc_error_gRPC_error_14{" + sanitizeResponseCodeDetails(err.Error()) + "}"
+		r.Details = "ext_proc_error_gRPC_error_14{" + sanitizeResponseCodeDetails(err.Error()) + "}"
 	}
 	return r
 }
@@ -559,7 +557,7 @@ func isProxyLimitError(err error) bool {
 
 // clusterName returns the name of the processor's cluster, for logs and error
 // messages.
-func (c *processorSession) clusterName() string {
+func (c *session) clusterName() string {
 	if c.httpService != nil {
 		return c.httpService.Cluster
 	}
@@ -567,11 +565,11 @@ func (c *processorSession) clusterName() string {
 }
 
 // immediateReply converts the processor's immediate response to a local reply.
-func (c *processorSession) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
+func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
 		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()),
-		ResponseCodeDetails: sanitizeResponseCodeDetails(r.GetDetails()),
-		Reason:              "the external processor sent an immediate response",
+		Details: sanitizeResponseCodeDetails(r.GetDetails()),
+		Reason:  "the external processor sent an immediate response",
 	}
 	if out.Status < 200 || out.Status > 599 {
 		out.Status = 200

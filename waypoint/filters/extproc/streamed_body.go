@@ -22,7 +22,7 @@ import (
 // ones at its own pace. In NONE, the chunks pass unchanged and only the
 // trailers are sent.
 type streamedBody struct {
-	session   *processorSession
+	session   *session
 	direction httpDirection
 	httpMessageSendModes
 	source            filter.BodySource
@@ -33,7 +33,7 @@ type streamedBody struct {
 	queuedChunks                []bodyChunk // read but not yet forwarded
 	queuedBytes                 int
 	bytesReservedForChunkCopies int  // reserved for the copies of the last chunk
-	hasUnrecoverableBodyData    bool // only the processor has part of the body
+	unrecoverable               bool // only the processor has part of the body
 	sourceEnded                 bool
 	sourceTrailers              *header.Fields
 	sourceErr                   error
@@ -69,7 +69,7 @@ const memoryCopiesPerBodyChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
-func (c *processorSession) newStreamedBody(s httpDirection) *streamedBody {
+func (c *session) newStreamedBody(s httpDirection) *streamedBody {
 	f := &streamedBody{
 		session: c, direction: s, httpMessageSendModes: c.mode[s], source: c.exchange.TakeBody(),
 		memoryReservation: c.exchange.NewReservation(),
@@ -96,7 +96,7 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.processorBypassed, c.discardRepliesByDirection[f.direction] = true, true
+	f.processorBypassed, c.discardReplies[f.direction] = true, true
 	for _, a := range c.queuedResponses[f.direction] {
 		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
 		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
@@ -110,16 +110,16 @@ func (f *streamedBody) bypassProcessor() (lost bool) {
 		}
 	})
 	c.stateChanged.Broadcast()
-	return f.hasUnrecoverableBodyData
+	return f.unrecoverable
 }
 
-// wouldLoseDataIfProcessorFails reports whether the proxy has sent part of the
-// body to the external processor without keeping a copy. That part would be
-// lost if the processor stopped responding.
-func (f *streamedBody) wouldLoseDataIfProcessorFails() bool {
+// holdsData reports whether the proxy has sent part of the body to the external
+// processor without keeping a copy. That part would be lost if the processor
+// stopped responding.
+func (f *streamedBody) holdsData() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
-	return f.hasUnrecoverableBodyData
+	return f.unrecoverable
 }
 
 // replaceWholeBody discards the original body and makes b the whole body that
@@ -184,7 +184,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
 	if f.isDuplex() && processing {
-		f.hasUnrecoverableBodyData = f.hasUnrecoverableBodyData || sends
+		f.unrecoverable = f.unrecoverable || sends
 	} else if len(b) > 0 || sends {
 		f.queuedChunks = append(f.queuedChunks,
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
@@ -203,7 +203,7 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	c.mu.Unlock()
 	if sends {
 		// The waiter reports the error.
-		_ = c.send(c.newBodyProcessingRequest(f.direction, bytes.Clone(b), last))
+		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last))
 	}
 	if tail != nil && f.sendTrailers && !stopped {
 		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
@@ -232,7 +232,7 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 // nextChunk waits for the next part of the processed body and stores it in
 // f.unreadBytes.
 func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.processorBypassed && (f.wouldLoseDataIfProcessorFails() || !f.session.isStopped()) {
+	if f.isDuplex() && !f.processorBypassed && (f.holdsData() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
 	}
 	c := f.session
@@ -301,7 +301,7 @@ func (f *streamedBody) finishTrailers() error {
 	}
 	a, err := f.session.nextResponse(f.direction, f.session.parentFilter.messageTimeout)
 	if err == nil {
-		err = f.session.applyTrailersResponse(f.direction, f.sourceTrailers, a)
+		err = f.session.applyTrailers(f.direction, f.sourceTrailers, a)
 	}
 	if err != nil {
 		return f.handleError(err)
@@ -341,7 +341,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 		if f.trailer == nil {
 			f.trailer = &header.Fields{}
 		}
-		if err := f.session.applyTrailersResponse(f.direction, f.trailer, a); err != nil {
+		if err := f.session.applyTrailers(f.direction, f.trailer, a); err != nil {
 			return f.handleError(err)
 		}
 	default:
@@ -349,7 +349,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 	}
 	if f.done {
 		f.session.mu.Lock()
-		f.hasUnrecoverableBodyData = false
+		f.unrecoverable = false
 		f.session.mu.Unlock()
 	}
 	return nil
@@ -359,7 +359,7 @@ func (f *streamedBody) nextDuplexChunk() error {
 // with err during a streamed body. It returns the local reply that aborts the
 // body, or nil if the rest of the body is forwarded without the processor.
 func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.wouldLoseDataIfProcessorFails()); r != nil {
+	if r := f.session.replyForError(err, f.holdsData()); r != nil {
 		return r
 	}
 	return nil
@@ -379,7 +379,7 @@ func (f *streamedBody) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.closed = true
-	if w := c.replyWaiterByDirection[f.direction]; w != nil { // only the reader can be waiting now
+	if w := c.waiters[f.direction]; w != nil { // only the reader can be waiting now
 		c.isBodyReaderClosed[f.direction] = true
 	}
 	c.stateChanged.Broadcast()

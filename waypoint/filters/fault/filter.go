@@ -47,20 +47,20 @@ import (
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // metrics in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(stats, rand.Uint64N)
 }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *faultv3.HTTPFault) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *faultv3.HTTPFault) (filter.HTTPFilter, error) {
 		s, err := compile(c)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{
-			ConfiguredFilterName: name, faultSettings: s, randN: randN,
+			Named: name, faultSettings: s, randN: randN,
 			injectedDelayCount: stats.Counter("http.fault.delays_injected"),
 			injectedAbortCount: stats.Counter("http.fault.aborts_injected"),
 			faultOverflows:     stats.Counter("http.fault.faults_overflow"),
@@ -198,7 +198,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 	}
 	r = filter.Reply{
 		Status: a.status, GRPCStatus: a.grpcStatus, Body: a.body,
-		ResponseCodeDetails: "fault_filter_abort", ResponseFlag: telemetry.FlagFaultInjected,
+		Details: "fault_filter_abort", ResponseFlag: telemetry.FlagFaultInjected,
 		Cause: failures.FaultInjected,
 	}
 	percentage := ""
@@ -220,7 +220,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	*faultSettings
 	randN func(n uint64) uint64
 	// Unfinished requests with a fault.
@@ -230,8 +230,8 @@ type httpFilter struct {
 }
 
 // Request injects the configured delay and then the configured abort.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	s := filter.PerRouteConfigOrDefault(x, f.Name(), f.faultSettings)
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	s := filter.PerRouteOr(x, f.Name(), f.faultSettings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
@@ -267,8 +267,8 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag tele
 	if s.metadata != nil {
 		x.Metadata.Merge(f.Name(), s.metadata)
 	}
-	if x.FilterPrivateData(f) == nil {
-		x.SetFilterPrivateData(f, true)
+	if x.PrivateData(f) == nil {
+		x.SetPrivateData(f, true)
 		f.activeFaults.Add(1)
 		f.activeFaultsGauge.Add(1)
 	}
@@ -276,8 +276,8 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *faultSettings, flag tele
 
 // Finish removes the request from the count of active faults.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if x.FilterPrivateData(f) != nil {
-		x.SetFilterPrivateData(f, nil)
+	if x.PrivateData(f) != nil {
+		x.SetPrivateData(f, nil)
 		f.activeFaults.Add(-1)
 		f.activeFaultsGauge.Add(-1)
 	}

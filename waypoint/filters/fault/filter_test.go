@@ -41,7 +41,7 @@ func newFixture(t *testing.T) *faultFixture {
 
 func (r *faultFixture) sendRequest(
 	t *testing.T, config string, headers ...string,
-) (*filter.Exchange, filter.FilterChainAction) {
+) (*filter.Exchange, filter.Action) {
 	t.Helper()
 	route, err := r.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
@@ -80,8 +80,8 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	if a != filter.Stop {
 		t.Fatalf("Request() = %v, want Stop", a)
 	}
-	got := x.TakePendingLocalReply()
-	if got.Status != 418 || got.Body != "fault filter abort" || got.ResponseCodeDetails != "fault_filter_abort" ||
+	got := x.TakeReply()
+	if got.Status != 418 || got.Body != "fault filter abort" || got.Details != "fault_filter_abort" ||
 		got.ResponseFlag != telemetry.FlagFaultInjected {
 		t.Errorf(`reply = %+v, want 418 "fault filter abort" with the FI flag`, got)
 	}
@@ -96,7 +96,7 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 
 func TestGRPCAbort(t *testing.T) {
 	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+hundredPercentJSON+`}}`)
-	got := x.TakePendingLocalReply()
+	got := x.TakeReply()
 	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
 		got.Body != "mine" {
 		t.Errorf(`Request() = %v with reply %+v, want Stop, status 200, gRPC status 14 and body "mine"`, a, got)
@@ -166,13 +166,12 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	r.randomValues = []uint64{10}
 	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakePendingLocalReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond ||
-		got.Status != 429 {
+	if got := x.TakeReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
 		t.Errorf("Request() = %v after %v: %+v, want a 429 after 1.5s", a, r.totalDelay, got)
 	}
 	r.randomValues = []uint64{10}
 	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
-	if code, _ := x.TakePendingLocalReply().GRPCStatus.Code(); code != 3 {
+	if code, _ := x.TakeReply().GRPCStatus.Code(); code != 3 {
 		t.Errorf("gRPC status = %d, want 3", code)
 	}
 	// A header can lower the percentage but cannot raise it.
@@ -210,7 +209,7 @@ func TestFaultAppliesOnlyToListedDownstreamNodes(t *testing.T) {
 }
 
 func TestUnsupportedConfigIsRejected(t *testing.T) {
-	c := NewHTTPFilterCompiler(metrics.NewStats())
+	c := NewHTTPCompiler(metrics.NewStats())
 	for config, want := range map[string]string{
 		`{"headers":[{"name":"x","present_match":true}]}`: "headers",
 		`{"upstream_cluster":"x"}`:                        "upstream_cluster",
@@ -227,7 +226,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	}
 	v, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{},
 		`{"response_rate_limit":{"fixed_limit":{"limit_kbps":1}},"abort_percent_runtime":"x"}`))
-	if err != nil || len(IgnoredSettingWarnings(v)) != 2 {
-		t.Errorf("NewPerRouteConfig(): warnings = %q, error = %v, want two warnings", IgnoredSettingWarnings(v), err)
+	if err != nil || len(Warnings(v)) != 2 {
+		t.Errorf("NewPerRouteConfig(): warnings = %q, error = %v, want two warnings", Warnings(v), err)
 	}
 }

@@ -20,9 +20,9 @@ type fieldPath []protoreflect.FieldDescriptor
 
 func (p fieldPath) last() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
-// getOrCreateNestedMessage returns the message at the end of the path in m. It
-// creates any missing messages along the path.
-func (p fieldPath) getOrCreateNestedMessage(m protoreflect.Message) protoreflect.Message {
+// ensureParent returns the message at the end of the path in m. It creates any
+// missing messages along the path.
+func (p fieldPath) ensureParent(m protoreflect.Message) protoreflect.Message {
 	for _, f := range p {
 		m = m.Mutable(f).Message()
 	}
@@ -99,8 +99,8 @@ func (t *transcoder) parseURLFieldBindings(r *httpRule, path []string, query str
 		if v.endSegment-v.startSegment > 1 || v.startSegment == r.multiWildcardIndex {
 			keep = charsKeptEscaped(o.GetUrlUnescapeSpec())
 		}
-		text := strings.Join(path[r.mapSegmentIndexToRequestPath(v.startSegment,
-			len(path)):r.mapSegmentIndexToRequestPath(v.endSegment, len(path))], "/")
+		text := strings.Join(path[r.pathIndex(v.startSegment,
+			len(path)):r.pathIndex(v.endSegment, len(path))], "/")
 		if field, err := parseFieldPath(r.method.Input(), v.field); err == nil {
 			all = append(all, fieldBinding{field, unescape(text, keep), true})
 		} else if !lenient {
@@ -150,10 +150,10 @@ func (c *transcodedCall) applyURLFieldBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
 	inBody := make([]bool, len(c.urlFieldBindings))
 	for i, b := range c.urlFieldBindings {
-		inBody[i] = b.field[:len(b.field)-1].getOrCreateNestedMessage(m).Has(b.field.last())
+		inBody[i] = b.field[:len(b.field)-1].ensureParent(m).Has(b.field.last())
 	}
 	for i, b := range c.urlFieldBindings {
-		parent, f := b.field[:len(b.field)-1].getOrCreateNestedMessage(m), b.field.last()
+		parent, f := b.field[:len(b.field)-1].ensureParent(m), b.field.last()
 		v, err := c.parseFieldValue(parent, f, b.value)
 		switch {
 		case err != nil:

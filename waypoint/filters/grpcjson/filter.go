@@ -52,13 +52,12 @@ import (
 // configuration sets another. It is gRPC's usual limit.
 const defaultMaxMessageBytes = 4 << 20
 
-// NewHTTPFilterCompiler returns the compiler for the gRPC-JSON transcoder
-// filter.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for the gRPC-JSON transcoder filter.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
+		func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTPFilter, error) {
 			t, err := compile(c)
-			return &httpFilter{ConfiguredFilterName: name, transcoder: t}, err
+			return &httpFilter{Named: name, transcoder: t}, err
 		})
 	return filter.WithPerRouteConfig(out, compile)
 }
@@ -101,7 +100,7 @@ func (t *transcoder) ConfigWarnings() []string {
 
 type httpFilter struct {
 	*transcoder
-	filter.ConfiguredFilterName
+	filter.Named
 }
 
 // A transcodedCall is an HTTP request that has matched a gRPC method and is
@@ -116,8 +115,8 @@ type transcodedCall struct {
 	maxRequestBytes, maxResponseBytes int
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	t := filter.PerRouteConfigOrDefault(x, f.Name(), f.transcoder)
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	t := filter.PerRouteOr(x, f.Name(), f.transcoder)
 	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" ||
 		message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
@@ -135,12 +134,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	}
 	c.maxRequestBytes = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
 	c.maxResponseBytes = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
-	x.SetFilterPrivateData(f, c)
+	x.SetPrivateData(f, c)
 	return c.transcodeRequest(x)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.FilterPrivateData(f).(*transcodedCall); ok {
+	if c, ok := x.PrivateData(f).(*transcodedCall); ok {
 		c.transcodeResponse(x)
 	}
 }

@@ -76,7 +76,7 @@ func newTestServiceFilter(t testing.TB, options string) filter.HTTPFilter {
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
 	c.Services, c.DescriptorSet = []string{"a.Shop"},
 		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: testServiceDescriptors(t)}
-	return MustCompile(t, NewHTTPFilterCompiler(), "a", c)
+	return MustCompile(t, NewHTTPCompiler(), "a", c)
 }
 
 // filteredBody returns the body of the current message after the filter has
@@ -108,9 +108,9 @@ func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fiel
 	for i := 0; i < len(fields); i += 2 {
 		into.Append(fields[i], fields[i+1])
 	}
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	if x.HasReply() {
-		return fmt.Sprint(x.TakePendingLocalReply().Status)
+		return fmt.Sprint(x.TakeReply().Status)
 	}
 	text, err := filteredBody(x)
 	if err != nil {
@@ -129,7 +129,7 @@ func callEchoService(f filter.HTTPFilter, request string) string {
 		GetFakeCallbacks(x).Body = []byte(words[2])
 	}
 	if f.Request(x) == filter.Stop {
-		return fmt.Sprint(x.TakePendingLocalReply().Status)
+		return fmt.Sprint(x.TakeReply().Status)
 	}
 	if x.Request.Fields.Value(header.ContentType) != "application/grpc" {
 		return "passes"
@@ -277,11 +277,11 @@ func TestConfigProblemsAreReported(t *testing.T) {
 			DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]},
 		},
 	} {
-		if _, err := NewHTTPFilterCompiler().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewHTTPCompiler().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("New() error = %v, want it to mention %s", err, want)
 		}
 	}
-	if notes := IgnoredSettingWarnings(newTestServiceFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
-		t.Errorf("IgnoredSettingWarnings() = %q, want one warning", notes)
+	if notes := Warnings(newTestServiceFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
+		t.Errorf("Warnings() = %q, want one warning", notes)
 	}
 }

@@ -22,11 +22,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A jsonToProtoConverter converts a large JSON value to protobuf with limited
-// memory. It splits the value into small parts, converts each with
-// [codec.parseJSON], and concatenates the results. This works because
-// concatenating protobuf encodings merges the messages.
-type jsonToProtoConverter struct {
+// A jsonDecoder converts a large JSON value to protobuf with limited memory. It
+// splits the value into small parts, converts each with [codec.parseJSON], and
+// concatenates the results. This works because concatenating protobuf encodings
+// merges the messages.
+type jsonDecoder struct {
 	codec
 	memoryReservation *filter.MemoryReservation
 	protoOutput       []byte
@@ -53,7 +53,7 @@ func (c *transcodedCall) encodeLargeBody(
 	case !json.Valid(body):
 		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
 	}
-	e := &jsonToProtoConverter{codec: c.codec, memoryReservation: memory}
+	e := &jsonDecoder{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	e.unmarshalOptions.AllowPartial = true
 	if err := e.encodeAtFieldPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
@@ -102,14 +102,14 @@ func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracte
 
 // encodeAtFieldPath encodes the JSON value text as the field at path p in a
 // message of type d.
-func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+func (e *jsonDecoder) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
 		return e.encodeMessage(d, text)
 	case 1:
 		return e.encodeField(p[0], text)
 	}
-	return e.encodeLengthDelimitedField(p[0].Number(), func() error {
+	return e.encodeDelimited(p[0].Number(), func() error {
 		return e.encodeAtFieldPath(p[0].Message(), p[1:], text)
 	})
 }
@@ -117,7 +117,7 @@ func (e *jsonToProtoConverter) encodeAtFieldPath(d protoreflect.MessageDescripto
 // convertMessage converts the JSON in text to a protobuf message of type d
 // without splitting it, and appends the encoding to the output. cost is the
 // number of bytes of memory to reserve during the conversion.
-func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
+func (e *jsonDecoder) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withReservedMemory(e.memoryReservation, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err := e.parseJSON(text, m, nil); err != nil {
@@ -129,7 +129,7 @@ func (e *jsonToProtoConverter) convertMessage(d protoreflect.MessageDescriptor, 
 	})
 }
 
-func (e *jsonToProtoConverter) reserveOutputMemory() error {
+func (e *jsonDecoder) reserveOutputMemory() error {
 	if !e.memoryReservation.Grow(cap(e.protoOutput) - e.reservedBytes) {
 		return filter.ErrNoMemory
 	}
@@ -140,13 +140,13 @@ func (e *jsonToProtoConverter) reserveOutputMemory() error {
 // convertField converts value, the JSON for the field f, to protobuf wire
 // format and appends it to the output. It decodes the whole value in memory in
 // one step, rather than element by element.
-func (e *jsonToProtoConverter) convertField(f protoreflect.FieldDescriptor, value []byte) error {
+func (e *jsonDecoder) convertField(f protoreflect.FieldDescriptor, value []byte) error {
 	d, cost := f.ContainingMessage(), structureMemoryPerInputByte*len(value)
 	if isSingleString(value) {
 		cost = scalarMemoryPerInputByte * len(value)
 	}
 	// These are written as their only field.
-	if d.FullName() != protobufStructTypeName && d.FullName() != protobufListValueTypeName {
+	if d.FullName() != protobufStructTypeName && d.FullName() != listValueType {
 		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
 	}
 	return e.convertMessage(d, value, cost)
@@ -159,9 +159,9 @@ func isSingleString(value []byte) bool {
 	return len(value) > 0 && value[0] == '"' && jsonStringLen(value) == len(value)
 }
 
-// encodeLengthDelimitedField writes a length-delimited field whose content is
-// appended by fill.
-func (e *jsonToProtoConverter) encodeLengthDelimitedField(number protowire.Number, fill func() error) error {
+// encodeDelimited writes a length-delimited field whose content is appended by
+// fill.
+func (e *jsonDecoder) encodeDelimited(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
 	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
@@ -178,13 +178,13 @@ func (e *jsonToProtoConverter) encodeLengthDelimitedField(number protowire.Numbe
 }
 
 // encodeMessage encodes the JSON value text as a message of type d.
-func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
+func (e *jsonDecoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
 	isObject, isArray := text[0] == '{', text[0] == '['
 	switch name := d.FullName(); {
 	case !isObject && !isArray:
 		return e.convertMessage(d, text, scalarMemoryPerInputByte*len(text))
 	case len(text) <= e.largeMessageBytes:
-	case name == protobufStructTypeName && isObject, name == protobufListValueTypeName && isArray:
+	case name == protobufStructTypeName && isObject, name == listValueType && isArray:
 		return e.encodeField(d.Fields().ByNumber(1), text)
 	case name == protobufValueTypeName:
 		f := d.Fields().ByName("list_value")
@@ -200,7 +200,7 @@ func (e *jsonToProtoConverter) encodeMessage(d protoreflect.MessageDescriptor, t
 
 // encodeObject encodes a large JSON object as a message of type d, one member
 // at a time.
-func (e *jsonToProtoConverter) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
+func (e *jsonDecoder) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
 	// As in parseJSON, the last member with a name wins, and unknown members
 	// are dropped.
 	values := map[string][]byte{}
@@ -232,7 +232,7 @@ func (e *jsonToProtoConverter) encodeObject(d protoreflect.MessageDescriptor, te
 
 // fieldNamed returns the field or extension of the message type d that a JSON
 // member name refers to, or nil if there is none.
-func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+func (e *jsonDecoder) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if !strings.HasPrefix(name, "[") {
 		return fieldByName(d, name)
 	}
@@ -244,7 +244,7 @@ func (e *jsonToProtoConverter) fieldNamed(d protoreflect.MessageDescriptor, name
 }
 
 // encodeField encodes the JSON value as the field f.
-func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
+func (e *jsonDecoder) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
 	case len(value) <= e.largeMessageBytes:
 	case f.IsMap() && value[0] == '{':
@@ -252,14 +252,14 @@ func (e *jsonToProtoConverter) encodeField(f protoreflect.FieldDescriptor, value
 	case f.IsList() && value[0] == '[':
 		return e.encodeRepeatedInBatches(f, jsonElements(value), '[', ']')
 	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
-		return e.encodeLengthDelimitedField(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
+		return e.encodeDelimited(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
 	}
 	return e.convertField(f, value)
 }
 
 // encodeRepeatedInBatches encodes the items of the list or map field f, several
 // at a time.
-func (e *jsonToProtoConverter) encodeRepeatedInBatches(
+func (e *jsonDecoder) encodeRepeatedInBatches(
 	f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte,
 ) error {
 	batch := []byte{opening}
@@ -291,7 +291,7 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 		case f.IsMap():
 			err = e.encodeMapEntry(f, item)
 		case f.Kind() == protoreflect.MessageKind:
-			err = e.encodeLengthDelimitedField(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
+			err = e.encodeDelimited(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
 		default:
 			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
 		}
@@ -303,9 +303,9 @@ func (e *jsonToProtoConverter) encodeRepeatedInBatches(
 }
 
 // encodeMapEntry encodes a large entry of the map field f.
-func (e *jsonToProtoConverter) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
+func (e *jsonDecoder) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
 	key, value := splitJSONObjectMember(member)
-	return e.encodeLengthDelimitedField(f.Number(), func() error {
+	return e.encodeDelimited(f.Number(), func() error {
 		if err := e.convertField(f.MapKey(), key); err != nil {
 			return err
 		}

@@ -118,7 +118,7 @@ func (g jsonGenerator) randomTree(depth int) string {
 }
 
 func unlimitedReservation() *filter.MemoryReservation {
-	return filter.NewMemoryReservation((*h2.MemoryBudget)(nil))
+	return filter.NewReservation((*h2.MemoryBudget)(nil))
 }
 
 // TestIncrementalConversionMatchesSingleStep verifies that converting a message
@@ -185,7 +185,7 @@ func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 	c := newTranscodedTestCall(t, "", "", defaultLargeMessageBytes)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)
 	memory := func(size int) *filter.MemoryReservation {
-		return filter.NewMemoryReservation(h2.NewBudget(int64(2 * size)))
+		return filter.NewReservation(h2.NewBudget(int64(2 * size)))
 	}
 	frame, err := c.appendMessage(nil, body, "", true, memory(5*len(body)))
 	if err != nil {

@@ -95,9 +95,9 @@ func appendField(wire []byte, number protowire.Number, payload []byte) []byte {
 // These are the well-known types that hold arbitrary JSON, and can therefore be
 // large.
 const (
-	protobufStructTypeName    = "google.protobuf.Struct"
-	protobufListValueTypeName = "google.protobuf.ListValue"
-	protobufValueTypeName     = "google.protobuf.Value"
+	protobufStructTypeName = "google.protobuf.Struct"
+	listValueType          = "google.protobuf.ListValue"
+	protobufValueTypeName  = "google.protobuf.Value"
 )
 
 func isWellKnownType(d protoreflect.MessageDescriptor) bool {

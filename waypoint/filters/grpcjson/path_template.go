@@ -68,11 +68,11 @@ func parseTemplate(text string) (pathTemplate, error) {
 	return t, nil
 }
 
-// mapSegmentIndexToRequestPath returns the index of the request path segment
-// that matches segment i of the template. segments is the number of segments in
-// the request path. The index differs from i only after a "**" wildcard. For
-// example, segment 2 of "/a/**/b" matches segment 3 of "/a/x/y/b".
-func (t *pathTemplate) mapSegmentIndexToRequestPath(i, segments int) int {
+// pathIndex returns the index of the request path segment that matches segment
+// i of the template. segments is the number of segments in the request path.
+// The index differs from i only after a "**" wildcard. For example, segment 2
+// of "/a/**/b" matches segment 3 of "/a/x/y/b".
+func (t *pathTemplate) pathIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)
 	}
@@ -84,8 +84,7 @@ func (t *pathTemplate) matches(path []string) bool {
 		return false
 	}
 	for i, s := range t.segments {
-		if s != singleSegmentWildcard && s != multiSegmentWildcard &&
-			s != path[t.mapSegmentIndexToRequestPath(i, len(path))] {
+		if s != singleSegmentWildcard && s != multiSegmentWildcard && s != path[t.pathIndex(i, len(path))] {
 			return false
 		}
 	}

@@ -13,10 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A protoToJSONConverter converts a large protobuf message to JSON with limited
-// memory. It uses package protojson to convert one field, or a few elements of
-// a repeated field, at a time, and joins the results.
-type protoToJSONConverter struct {
+// A jsonEncoder converts a large protobuf message to JSON with limited memory.
+// It uses package protojson to convert one field, or a few elements of a
+// repeated field, at a time, and joins the results.
+type jsonEncoder struct {
 	codec
 	memoryReservation *filter.MemoryReservation
 	jsonOutput        []byte
@@ -29,7 +29,7 @@ var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 // decodeLargeMessage converts a large protobuf response message to JSON, one
 // part at a time. wire holds the encoded message.
 func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
-	p := &protoToJSONConverter{codec: c.codec, memoryReservation: memory}
+	p := &jsonEncoder{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	p.marshalOptions.AllowPartial = true
 	d := c.method.Output()
@@ -56,7 +56,7 @@ func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryRe
 }
 
 // appendOutput appends parts to the output and reserves memory for it.
-func (p *protoToJSONConverter) appendOutput(parts ...[]byte) error {
+func (p *jsonEncoder) appendOutput(parts ...[]byte) error {
 	for _, part := range parts {
 		p.jsonOutput = append(p.jsonOutput, part...)
 	}
@@ -69,7 +69,7 @@ func (p *protoToJSONConverter) appendOutput(parts ...[]byte) error {
 
 // writeSeparator writes a comma unless the current object or array is still
 // empty.
-func (p *protoToJSONConverter) writeSeparator() {
+func (p *jsonEncoder) writeSeparator() {
 	if last := p.jsonOutput[len(p.jsonOutput)-1]; last != '{' && last != '[' {
 		p.jsonOutput = append(p.jsonOutput, ',')
 	}
@@ -79,7 +79,7 @@ func (p *protoToJSONConverter) writeSeparator() {
 // serialized protobuf message wire, and returns the field's payload. The field
 // must be a non-repeated message field. If it occurs several times, the
 // payloads are concatenated, which is how protobuf merges messages.
-func (p *protoToJSONConverter) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
+func (p *jsonEncoder) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
 		case f.number != number:
@@ -98,7 +98,7 @@ func (p *protoToJSONConverter) concatFieldOccurrences(wire []byte, number protow
 // convertMessage converts wire, an encoded protobuf message of type d, to JSON
 // in one step. It temporarily reserves costPerByte bytes of memory for each
 // byte of input.
-func (p *protoToJSONConverter) convertMessage(
+func (p *jsonEncoder) convertMessage(
 	d protoreflect.MessageDescriptor, wire []byte, costPerByte int,
 ) (text []byte, _ error) {
 	err := withReservedMemory(p.memoryReservation, costPerByte*len(wire), func() (err error) {
@@ -114,7 +114,7 @@ func (p *protoToJSONConverter) convertMessage(
 // convertField returns the JSON value of the field f. wire holds the protobuf
 // encoding of the field, or of some elements if it is repeated. It returns nil
 // if the field is omitted from JSON.
-func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
+func (p *jsonEncoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureMemoryPerInputByte
 	if f.Message() == nil && len(wire) > 2*p.largeMessageBytes {
 		// It is a long string, because lists come in small batches.
@@ -123,7 +123,7 @@ func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire
 	d := f.ContainingMessage()
 	text, err := p.convertMessage(d, wire, cost)
 	// These print as their only field.
-	if err != nil || d.FullName() == protobufStructTypeName || d.FullName() == protobufListValueTypeName {
+	if err != nil || d.FullName() == protobufStructTypeName || d.FullName() == listValueType {
 		return text, err
 	}
 	for member := range jsonElements(text) {
@@ -134,7 +134,7 @@ func (p *protoToJSONConverter) convertField(f protoreflect.FieldDescriptor, wire
 	return nil, nil
 }
 
-func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
+func (p *jsonEncoder) jsonName(f protoreflect.FieldDescriptor) string {
 	if p.marshalOptions.UseProtoNames {
 		return f.TextName()
 	}
@@ -142,7 +142,7 @@ func (p *protoToJSONConverter) jsonName(f protoreflect.FieldDescriptor) string {
 }
 
 // writeMessage writes wire, an encoded protobuf message of type d, as JSON.
-func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
+func (p *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
 	if p.nestingDepth++; p.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
 	}
@@ -161,7 +161,7 @@ func (p *protoToJSONConverter) writeMessage(d protoreflect.MessageDescriptor, wi
 	case size != len(wire):
 		return errMalformedProtobuf
 	case size <= p.largeMessageBytes:
-	case name == protobufStructTypeName, name == protobufListValueTypeName:
+	case name == protobufStructTypeName, name == listValueType:
 		return p.writeRepeatedField(d.Fields().ByNumber(1), wire)
 	case name == protobufValueTypeName:
 		if f := present[protobufValueTypeName+".kind"]; f != nil && f.Message() != nil {
@@ -190,7 +190,7 @@ func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 }
 
 // writeObject writes a large message as a JSON object, one field at a time.
-func (p *protoToJSONConverter) writeObject(
+func (p *jsonEncoder) writeObject(
 	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
 ) error {
 	p.jsonOutput = append(p.jsonOutput, '{')
@@ -225,7 +225,7 @@ func (p *protoToJSONConverter) writeObject(
 
 // writeSingularField writes the value of the singular field f in wire, or
 // nothing if the field is omitted from JSON.
-func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *jsonEncoder) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
 		if w.number == f.Number() {
@@ -247,7 +247,7 @@ func (p *protoToJSONConverter) writeSingularField(f protoreflect.FieldDescriptor
 }
 
 // writeRepeatedField writes the list or map field f, several items at a time.
-func (p *protoToJSONConverter) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {
 		brackets = []byte("{}")
@@ -320,7 +320,7 @@ func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int
 // writeMapEntry converts one large entry of the protobuf map field f to a JSON
 // "key":value pair, and appends the pair to the output. wire is the serialized
 // entry.
-func (p *protoToJSONConverter) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *jsonEncoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
 	// Map keys are printed differently from fields, so convert a map that has
 	// only the key. Its value must be valid by itself, which an empty Value is
 	// not.

@@ -46,7 +46,7 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 
 func rejectionReply(status int, details, text string) *filter.Reply {
 	return &filter.Reply{
-		Status: status, Body: text, ResponseCodeDetails: details, Cause: failures.BadRequest, Reason: text,
+		Status: status, Body: text, Details: details, Cause: failures.BadRequest, Reason: text,
 	}
 }
 
@@ -70,7 +70,7 @@ func requestTooLargeReply() *filter.Reply {
 }
 
 // transcodeRequest converts the request x to a gRPC request.
-func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.FilterChainAction {
+func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	h := x.Request
 	// A streamed body outlives the headers.
 	contentType := strings.Clone(h.Fields.Value(header.ContentType))
@@ -97,10 +97,10 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.FilterChain
 	}
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, "application/grpc")
-	h.Fields.SetByLowercaseName("te", "trailers")
+	h.Fields.SetByName("te", "trailers")
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
 	x.Record.OriginalPathFromClient = false
-	h.Fields.SetByLowercaseName("x-envoy-original-method", h.Method)
+	h.Fields.SetByName("x-envoy-original-method", h.Method)
 	h.Method, h.Path = http.MethodPost, c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {
 		x.ClearRoute()
@@ -127,7 +127,7 @@ func (c *transcodedCall) appendMessage(
 	switch {
 	case len(body) == 0:
 	case c.requestIsHTTPBody:
-		raw := c.requestBodyField.getOrCreateNestedMessage(m)
+		raw := c.requestBodyField.ensureParent(m)
 		fields := raw.Descriptor().Fields()
 		raw.Set(fields.ByName(httpBodyDataField), protoreflect.ValueOfBytes(body))
 		if first {

@@ -110,9 +110,9 @@ func responseTooLargeReply() filter.Reply {
 	const text = "Response not transcoded because the transcoder's internal buffer size exceeds the configured limit."
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: text,
-		ResponseCodeDetails: "grpc_json_transcode_failure{response_buffer_size_limit_reached}",
-		Cause:               failures.FilterFailed,
-		Reason:              "the gRPC-JSON transcoder: " + text,
+		Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}",
+		Cause:   failures.FilterFailed,
+		Reason:  "the gRPC-JSON transcoder: " + text,
 	}
 }
 
@@ -121,9 +121,9 @@ func decodeErrorReply(err error) filter.Reply {
 		return *noMemoryReply()
 	}
 	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message",
-		ResponseCodeDetails: "grpc_json_transcode_failure{INTERNAL}",
-		Cause:               failures.FilterFailed,
-		Reason:              "failed to convert the upstream gRPC message to JSON: " + err.Error()}
+		Details: "grpc_json_transcode_failure{INTERNAL}",
+		Cause:   failures.FilterFailed,
+		Reason:  "failed to convert the upstream gRPC message to JSON: " + err.Error()}
 }
 
 var (
@@ -164,7 +164,7 @@ func (c *transcodedCall) decodeFrame(
 	if err := proto.Unmarshal(wire, whole); err != nil {
 		return nil, "", err
 	}
-	m := c.responseBodyField.getOrCreateNestedMessage(whole)
+	m := c.responseBodyField.ensureParent(whole)
 	if c.responseIsHTTPBody {
 		fields := m.Descriptor().Fields()
 		return m.Get(fields.ByName(httpBodyDataField)).Bytes(),

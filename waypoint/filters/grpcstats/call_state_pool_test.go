@@ -10,10 +10,10 @@ import (
 // TestPooledCallStateIsReset verifies that a recycled callState starts from
 // zero, even if the previous call ended in the middle of a message.
 func TestPooledCallStateIsReset(t *testing.T) {
-	f := &httpFilter{ConfiguredFilterName: "stats"}
+	f := &httpFilter{Named: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	c := x.FilterPrivateData(f).(*callState)
+	c := x.PrivateData(f).(*callState)
 	pass := func(chunk string) {
 		if _, err := RunBodyFilters(x, nil, chunk); err != nil {
 			t.Error(err)
@@ -25,9 +25,9 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	f.Response(x)
 	pass("\x00\x00\x00")
 	f.Finish(x)
-	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
+	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.PrivateData(f) != nil {
 		t.Errorf("got %d messages with leftover state %v, %v, want 2 and none",
-			x.Record.RequestMessages, x.GRPCMessages, x.FilterPrivateData(f))
+			x.Record.RequestMessages, x.GRPCMessages, x.PrivateData(f))
 	}
 	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {

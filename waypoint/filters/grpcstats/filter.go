@@ -31,12 +31,12 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler that builds the grpc_stats HTTP
-// filter from its xDS configuration.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler that builds the grpc_stats HTTP filter
+// from its xDS configuration.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
-			f := &httpFilter{ConfiguredFilterName: name}
+		func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTPFilter, error) {
+			f := &httpFilter{Named: name}
 			for _, field := range []struct {
 				name  string
 				isSet bool
@@ -53,14 +53,14 @@ func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 			}
 			if !c.GetEmitFilterState() {
 				// The counts would be unused.
-				return &filter.Noop{ConfiguredFilterName: name, ConfigWarningList: f.ConfigWarningList}, nil
+				return &filter.Noop{Named: name, ConfigWarningList: f.ConfigWarningList}, nil
 			}
 			return f, nil
 		})
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 }
 
@@ -79,11 +79,11 @@ var callStatePool = sync.Pool{New: func() any {
 }}
 
 // Request starts counting messages if the request is a gRPC call.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC {
 		c := callStatePool.Get().(*callState)
 		x.GRPCMessages = &c.messageCounts
-		x.SetFilterPrivateData(f, c)
+		x.SetPrivateData(f, c)
 		x.AddBodyFilter(&c.requestFrames)
 	}
 	return filter.Continue
@@ -92,7 +92,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 // Response starts counting response messages if the response has a gRPC content
 // type. Other responses, such as an intermediary's error page, are not counted.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.FilterPrivateData(f).(*callState); ok &&
+	if c, ok := x.PrivateData(f).(*callState); ok &&
 		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
 		x.AddBodyFilter(&c.responseFrames)
 	}
@@ -101,13 +101,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish writes the final message counts to the request's telemetry record and
 // recycles the call's state.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	c, ok := x.FilterPrivateData(f).(*callState)
+	c, ok := x.PrivateData(f).(*callState)
 	if !ok {
 		return
 	}
 	x.Record.RequestMessages, x.Record.ResponseMessages = c.messageCounts.Requests.Load(),
 		c.messageCounts.Responses.Load()
-	x.SetFilterPrivateData(f, nil)
+	x.SetPrivateData(f, nil)
 	x.GRPCMessages = nil
 	c.messageCounts.ReuseGeneration.Add(1)
 	c.messageCounts.Requests.Store(0)
@@ -120,21 +120,21 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 // A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
 // start in a body.
 type frameCounter struct {
-	grpcMessageCount      *atomic.Uint64
-	framePrefix           [5]byte
-	prefixLen             int // bytes received of the frame prefix
-	remainingMessageBytes uint32
+	grpcMessageCount *atomic.Uint64
+	framePrefix      [5]byte
+	prefixLen        int // bytes received of the frame prefix
+	remaining        uint32
 }
 
-func (f *frameCounter) reset() { f.prefixLen, f.remainingMessageBytes = 0, 0 }
+func (f *frameCounter) reset() { f.prefixLen, f.remaining = 0, 0 }
 
 // Data counts the frames that start in body and returns body unchanged.
 func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 	begun := uint64(0)
 	for p := body; len(p) > 0; {
-		if f.remainingMessageBytes > 0 {
-			n := min(uint32(min(len(p), 1<<30)), f.remainingMessageBytes)
-			f.remainingMessageBytes -= n
+		if f.remaining > 0 {
+			n := min(uint32(min(len(p), 1<<30)), f.remaining)
+			f.remaining -= n
 			p = p[n:]
 			continue
 		}
@@ -145,7 +145,7 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		f.prefixLen += n
 		p = p[n:]
 		if f.prefixLen == len(f.framePrefix) {
-			f.remainingMessageBytes, f.prefixLen = binary.BigEndian.Uint32(f.framePrefix[1:]), 0
+			f.remaining, f.prefixLen = binary.BigEndian.Uint32(f.framePrefix[1:]), 0
 		}
 	}
 	if begun > 0 {

@@ -18,7 +18,7 @@ import (
 
 func compileFilter(t *testing.T, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, grpcstats.NewHTTPFilterCompiler(), "envoy.filters.http.grpc_stats",
+	return MustCompile(t, grpcstats.NewHTTPCompiler(), "envoy.filters.http.grpc_stats",
 		ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
 }
 
@@ -34,8 +34,8 @@ func grpcFrames(sizes ...int) (b []byte) {
 
 func TestCountsMessagesAcrossChunks(t *testing.T) {
 	f := compileFilter(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
-	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("warnings = %q, want none", IgnoredSettingWarnings(f))
+	if len(Warnings(f)) != 0 {
+		t.Errorf("warnings = %q, want none", Warnings(f))
 	}
 	for _, chunkSize := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
@@ -53,7 +53,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		if q, r := x.Record.RequestMessages, x.Record.ResponseMessages; q != 5 || r != 2 {
 			t.Errorf("chunks of %d: recorded %d requests and %d responses, want 5 and 2", chunkSize, q, r)
 		}
-		if x.GRPCMessages != nil || x.FilterPrivateData(f) != nil {
+		if x.GRPCMessages != nil || x.PrivateData(f) != nil {
 			t.Error("state remains after Finish(), want it cleared")
 		}
 	}
@@ -68,7 +68,7 @@ func addedBodyFilters(f filter.HTTPFilter, x *filter.Exchange) (request, respons
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, "application/grpc")
 	}
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	response, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	return request, response
 }
@@ -128,8 +128,8 @@ func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || len(IgnoredSettingWarnings(f)) != 1 {
+	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || len(Warnings(f)) != 1 {
 		t.Errorf("without emit_filter_state: got %d body filters and warnings %q, want 0 and one warning",
-			len(GetFakeCallbacks(x).BodyFilters), IgnoredSettingWarnings(f))
+			len(GetFakeCallbacks(x).BodyFilters), Warnings(f))
 	}
 }

@@ -54,10 +54,10 @@ type responseEncoder struct {
 	useBase64  bool
 	encodedBuf []byte
 
-	frameHeader           [5]byte // flags and length of the current frame
-	frameHeaderLen        int     // bytes received of frameHeader
-	remainingMessageBytes uint32
-	pendingBase64Input    []byte // up to two bytes not yet encoded
+	frameHeader        [5]byte // flags and length of the current frame
+	frameHeaderLen     int     // bytes received of frameHeader
+	remaining          uint32
+	pendingBase64Input []byte // up to two bytes not yet encoded
 }
 
 // Data converts the chunk p to gRPC-Web. At the end of the body, it appends the
@@ -102,15 +102,15 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 		if e.frameHeaderLen < len(e.frameHeader) {
 			part = p[:min(len(p), len(e.frameHeader)-e.frameHeaderLen)]
 			e.frameHeaderLen += copy(e.frameHeader[e.frameHeaderLen:], part)
-			e.remainingMessageBytes = binary.BigEndian.Uint32(e.frameHeader[1:])
+			e.remaining = binary.BigEndian.Uint32(e.frameHeader[1:])
 		} else {
-			part = p[:min(len(p), int(e.remainingMessageBytes))]
-			e.remainingMessageBytes -= uint32(len(part)) // at most e.remainingMessageBytes
+			part = p[:min(len(p), int(e.remaining))]
+			e.remaining -= uint32(len(part)) // at most e.remaining
 		}
 		p = p[len(part):]
 		e.pendingBase64Input = append(e.pendingBase64Input, part...)
 		n := len(e.pendingBase64Input) / 3 * 3
-		if e.frameHeaderLen == len(e.frameHeader) && e.remainingMessageBytes == 0 {
+		if e.frameHeaderLen == len(e.frameHeader) && e.remaining == 0 {
 			n, e.frameHeaderLen = len(e.pendingBase64Input), 0
 		}
 		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, e.pendingBase64Input[:n])

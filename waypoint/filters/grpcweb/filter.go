@@ -29,10 +29,10 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler that builds the grpc_web HTTP
-// filter from its xDS configuration.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, _ *grpcwebv3.GrpcWeb) (filter.HTTPFilter, error) {
+// NewHTTPCompiler returns the compiler that builds the grpc_web HTTP filter
+// from its xDS configuration.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTPFilter, error) {
 		return &httpFilter{name}, nil
 	})
 }
@@ -54,7 +54,7 @@ func classifyContentType(contentType string) (web, text bool) {
 	return false, false
 }
 
-type httpFilter struct{ filter.ConfiguredFilterName }
+type httpFilter struct{ filter.Named }
 
 // A responseFormat records the response encoding that the client requested in
 // its Accept header.
@@ -62,7 +62,7 @@ type responseFormat struct{ useBase64 bool }
 
 // Request converts a gRPC-Web request to gRPC and leaves other requests
 // unchanged.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
 	web, text := classifyContentType(h.Value(header.ContentType))
 	if !web {
@@ -70,11 +70,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	}
 	accept, _ := h.Get("accept")
 	_, wantsText := classifyContentType(accept)
-	x.SetFilterPrivateData(f, &responseFormat{wantsText})
+	x.SetPrivateData(f, &responseFormat{wantsText})
 	x.Record.GRPC = true
 	h.Del(header.ContentLength)
 	h.Set(header.ContentType, "application/grpc")
-	h.SetByLowercaseName("te", "trailers")
+	h.SetByName("te", "trailers")
 	if _, ok := h.Get("grpc-accept-encoding"); !ok {
 		h.Append("grpc-accept-encoding", "identity")
 	}
@@ -91,7 +91,7 @@ const maxErrorMessageLen = 16 << 10
 // Response converts a gRPC response to gRPC-Web format if the client sent a
 // gRPC-Web request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.FilterPrivateData(f).(*responseFormat)
+	a, ok := x.PrivateData(f).(*responseFormat)
 	if !ok {
 		return
 	}
@@ -114,8 +114,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if err != nil {
 		return
 	}
-	h.SetByLowercaseName("grpc-message", message.EncodeGRPCMessage(body))
-	h.SetByLowercaseName("grpc-status", strconv.Itoa(message.GRPCStatusFromHTTP(x.Response.Status)))
+	h.SetByName("grpc-message", message.EncodeGRPCMessage(body))
+	h.SetByName("grpc-status", strconv.Itoa(message.GRPCStatusFromHTTP(x.Response.Status)))
 	h.Set(header.ContentLength, "0")
 	x.AddBodyFilter(discardBody{})
 }
@@ -124,8 +124,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // valid base64.
 func invalidBase64Reply(details string) error {
 	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.",
-		ResponseCodeDetails: details,
-		Cause:               failures.BadRequest, Reason: "the request body is not valid base64"}
+		Details: details,
+		Cause:   failures.BadRequest, Reason: "the request body is not valid base64"}
 }
 
 // discardBody is a [filter.BodyFilter] that discards a message's body and

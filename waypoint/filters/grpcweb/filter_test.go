@@ -19,7 +19,7 @@ const sampleGRPCFrame, emptyFrame = "\x00\x00\x00\x00\x03one", "\x00\x00\x00\x00
 func encodeBase64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
 func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exchange) {
-	f := MustCompile(t, NewHTTPFilterCompiler(), "web", &grpcwebv3.GrpcWeb{})
+	f := MustCompile(t, NewHTTPCompiler(), "web", &grpcwebv3.GrpcWeb{})
 	x := New("POST", "/s/m", "content-type: "+contentType, "accept: "+contentType, "content-length: 8")
 	GetFakeCallbacks(x).Body = []byte("some")
 	if f.Request(x) != filter.Continue {
@@ -33,7 +33,7 @@ func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exc
 func runResponseFilter(f filter.HTTPFilter, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	return &x.Response.Fields
 }
 
@@ -98,7 +98,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 		_, x := startCall(t, "application/grpc-web-text")
 		_, err := RunBodyFilters(x, nil, body)
 		var r *filter.Reply
-		if errors.As(err, &r) != (want != "") || r != nil && (r.ResponseCodeDetails != want || r.Status != 400) {
+		if errors.As(err, &r) != (want != "") || r != nil && (r.Details != want || r.Status != 400) {
 			t.Errorf("body %q: error = %v, want details %q (a 400 reply unless empty)", body, err, want)
 		}
 	}

@@ -47,18 +47,18 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The options o apply to
-// the format strings in header values.
-func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the filter's compiler. The options o apply to the
+// format strings in header values.
+func NewHTTPCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o.OmitEmpty = true // as in Envoy
 	// An unknown format operator must be an error, because failing closed is
 	// better than silently sending an empty identity.
 	o.Report = nil
 	out := filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
+		func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
 			compiled, err := compileMutations(c.GetMutations(), o)
 			return &httpFilter{
-				ConfiguredFilterName: name, filterLevelMutations: compiled,
+				Named: name, mutations: compiled,
 				mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 			}, err
 		})
@@ -86,12 +86,11 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutationLists
 		}
 	}
 	compileEntry := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileMutation(c, o) }
-	request, err := xdsvalue.ConvertRepeatedField("mutations.request_mutations[%d].%w",
-		m.GetRequestMutations(), compileEntry)
+	request, err := xdsvalue.Map("mutations.request_mutations[%d].%w", m.GetRequestMutations(), compileEntry)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.ConvertRepeatedField("mutations.response_mutations[%d].%w",
+	response, err := xdsvalue.Map("mutations.response_mutations[%d].%w",
 		m.GetResponseMutations(), compileEntry)
 	return &mutationLists{request, response}, err
 }
@@ -177,7 +176,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 			h.DelByName(m.Name)
 		case !ok || !m.AppliesTo(h):
 		case m.Overwrites():
-			h.SetByLowercaseName(m.Name, v)
+			h.SetByName(m.Name, v)
 		default:
 			h.Append(m.Name, v)
 		}
@@ -185,8 +184,8 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
-	filterLevelMutations     *mutationLists
+	filter.Named
+	mutations                *mutationLists
 	mostSpecificMutationsWin bool // most_specific_header_mutations_wins
 }
 
@@ -203,14 +202,14 @@ func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 }
 
 // Request applies the request mutations of the filter and of the route.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	levels := f.routeMutations(x) // route before the headers change
 	if levels != nil {
 		// The response uses the same levels, even if a later filter reroutes
 		// the request.
-		x.SetFilterPrivateData(f, levels)
+		x.SetPrivateData(f, levels)
 	}
-	applyMutations(f.filterLevelMutations.request, &x.Request.Fields, x.Record)
+	applyMutations(f.mutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok { // some levels only toggle the filter
 			applyMutations(m.request, &x.Request.Fields, x.Record)
@@ -221,7 +220,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 
 // Response applies the response mutations of the filter and of the route.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	levels, _ := x.FilterPrivateData(f).([]any)
+	levels, _ := x.PrivateData(f).([]any)
 	f.mutateResponse(x, levels)
 }
 
@@ -229,11 +228,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.mutateResponse(x, f.routeMutations(x)) }
 
 func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
-	if len(f.filterLevelMutations.response) == 0 && levels == nil {
+	if len(f.mutations.response) == 0 && levels == nil {
 		return
 	}
 	x.Record.ResponseHeaders = x.Response // for %RESP(...)%
-	applyMutations(f.filterLevelMutations.response, &x.Response.Fields, x.Record)
+	applyMutations(f.mutations.response, &x.Response.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok {
 			applyMutations(m.response, &x.Response.Fields, x.Record)

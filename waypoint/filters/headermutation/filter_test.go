@@ -18,7 +18,7 @@ import (
 
 func compileFilter(t *testing.T, mutations string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, headermutation.NewHTTPFilterCompiler(format.Options{}), "m",
+	return MustCompile(t, headermutation.NewHTTPCompiler(format.Options{}), "m",
 		ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 }
 
@@ -82,7 +82,7 @@ func TestAppendActionAddsOrOverwritesHeader(t *testing.T) {
 				x.Response.Fields.Append("x-a", v)
 			}
 		}
-		f.(filter.ResponseHeaderFilter).Response(x)
+		f.(filter.Responder).Response(x)
 		var values []string
 		for i := 0; ; i++ {
 			v, ok := x.Response.Fields.NthValue("x-a", i)
@@ -110,7 +110,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 		t.Errorf(`request headers = %q, want only "b: !"`, got)
 	}
 	x.Response = &message.Head{}
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	if got := headerLines(&x.Response.Fields); got != nil {
 		t.Errorf("response headers = %q, want none", got)
 	}
@@ -141,7 +141,7 @@ func TestUnsupportedMutationsAreRejected(t *testing.T) {
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",
 		`{"response_trailers_mutations":[{"remove":"a"}]}`: "response_trailers_mutations",
 	} {
-		_, err := headermutation.NewHTTPFilterCompiler(format.Options{Report: func(string) {}}).New("m",
+		_, err := headermutation.NewHTTPCompiler(format.Options{Report: func(string) {}}).New("m",
 			ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v, want %q in it", mutations, err, want)

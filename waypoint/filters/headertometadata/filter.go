@@ -45,12 +45,12 @@ const defaultNamespace = "envoy.filters.http.header_to_metadata"
 // this length or longer is not written. Envoy uses the same limit.
 const maxValueLen = 8 << 10
 
-// NewHTTPFilterCompiler returns the compiler that builds the header_to_metadata
-// HTTP filter from its xDS configuration.
-func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *configv3.Config) (filter.HTTPFilter, error) {
+// NewHTTPCompiler returns the compiler that builds the header_to_metadata HTTP
+// filter from its xDS configuration.
+func NewHTTPCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTPFilter, error) {
 		r, err := compileRuleLists(c) // the rules may all be per route
-		return &httpFilter{ConfiguredFilterName: name, rules: r}, err
+		return &httpFilter{Named: name, rules: r}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
@@ -60,7 +60,7 @@ func NewHTTPFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	})
 }
 
-type requestAndResponseHeaderRules struct{ request, response []rule }
+type ruleSet struct{ request, response []rule }
 
 type rule struct {
 	headerName, cookieName         string
@@ -79,13 +79,13 @@ type metadataEntry struct {
 	substitution   string
 }
 
-func compileRuleLists(c *configv3.Config) (*requestAndResponseHeaderRules, error) {
-	request, err := xdsvalue.ConvertRepeatedField("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
+func compileRuleLists(c *configv3.Config) (*ruleSet, error) {
+	request, err := xdsvalue.Map("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.ConvertRepeatedField("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
-	return &requestAndResponseHeaderRules{request, response}, err
+	response, err := xdsvalue.Map("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
+	return &ruleSet{request, response}, err
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
@@ -135,17 +135,17 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
-	rules *requestAndResponseHeaderRules
+	filter.Named
+	rules *ruleSet
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	applyRules(filter.PerRouteConfigOrDefault(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
 	return filter.Continue
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	applyRules(filter.PerRouteConfigOrDefault(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
+	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].

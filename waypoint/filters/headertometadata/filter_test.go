@@ -88,7 +88,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+			f := filtertest.MustCompile(t, NewHTTPCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
 				`{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
 			x := filtertest.New("GET", "/shop/cart", c.headers...)
 			f.Request(x)
@@ -111,7 +111,7 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 }
 
 func TestResponseHeadersAreCopiedToMetadata(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
+	f := filtertest.MustCompile(t, NewHTTPCompiler(), "h2m", filtertest.ParseJSON(t, &configv3.Config{},
 		`{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
 	x := filtertest.New("GET", "/")
 	f.Request(x)
@@ -131,7 +131,7 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 		`{"header": "a", "on_header_missing": {"key": "k"}}`,
 		`{"header": "a", "on_header_present": {"key": "k", "value": "v", "regex_value_rewrite": {"pattern": {"regex": "a"}, "substitution": ""}}}`,
 	} {
-		if _, err := NewHTTPFilterCompiler().New("h2m",
+		if _, err := NewHTTPCompiler().New("h2m",
 			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
 			t.Errorf("compiling %s succeeded, want an error", rules)
 		}
@@ -141,11 +141,11 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 // TestRulesOnlyOnRoute verifies that the filter's configuration may have no
 // rules, whereas a per-route configuration must have at least one.
 func TestRulesOnlyOnRoute(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(), "h2m", &configv3.Config{})
-	if _, err := NewHTTPFilterCompiler().NewPerRouteConfig(&configv3.Config{}); err == nil {
+	f := filtertest.MustCompile(t, NewHTTPCompiler(), "h2m", &configv3.Config{})
+	if _, err := NewHTTPCompiler().NewPerRouteConfig(&configv3.Config{}); err == nil {
 		t.Error("NewPerRouteConfig() without rules succeeded, want an error")
 	}
-	routeConfig, err := NewHTTPFilterCompiler().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
+	routeConfig, err := NewHTTPCompiler().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
 		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
 	if err != nil {
 		t.Fatal(err)

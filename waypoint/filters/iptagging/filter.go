@@ -25,17 +25,17 @@ import (
 	tagv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ip_tagging/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *tagv3.IPTagging) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTPFilter, error) {
 			if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
 				return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 			}
 			base += "ip_tagging."
 			f := &httpFilter{
-				ConfiguredFilterName: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
+				Named: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
 				untaggedRequests: stats.EnvoyCounter(base + "no_hit"),
 				totalRequests:    stats.EnvoyCounter(base + "total"),
 			}
@@ -72,7 +72,7 @@ type ipTag struct {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	requestType                     tagv3.IPTagging_RequestType
 	tagHeaderName                   string
 	appendTags                      bool // keep the header's existing value
@@ -80,7 +80,7 @@ type httpFilter struct {
 	untaggedRequests, totalRequests *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v, _ := x.Request.Get("x-envoy-internal")
 	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" ||
 		f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
@@ -102,16 +102,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		f.untaggedRequests.Inc()
 	}
 	fields := &x.Request.Fields
-	existing, present := fields.GetCommaJoinedValues(f.tagHeaderName)
+	existing, present := fields.Joined(f.tagHeaderName)
 	switch {
 	case len(found) == 0 && (f.appendTags || !present):
 		return filter.Continue
 	case len(found) == 0:
 		fields.DelByName(f.tagHeaderName)
 	case f.appendTags && present:
-		fields.SetByLowercaseName(f.tagHeaderName, existing+","+strings.Join(found, ","))
+		fields.SetByName(f.tagHeaderName, existing+","+strings.Join(found, ","))
 	default:
-		fields.SetByLowercaseName(f.tagHeaderName, strings.Join(found, ","))
+		fields.SetByName(f.tagHeaderName, strings.Join(found, ","))
 	}
 	x.ClearRoute()
 	return filter.Continue

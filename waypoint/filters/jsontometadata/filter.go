@@ -48,12 +48,12 @@ import (
 // chain.
 const defaultNamespace = "envoy.filters.http.json_to_metadata"
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counters in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
-			f := &httpFilter{ConfiguredFilterName: name}
+		func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTPFilter, error) {
+			f := &httpFilter{Named: name}
 			var err error
 			if f.requestRules, err = compileRuleSet(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
 				return nil, fmt.Errorf("request_rules.%w", err)
@@ -128,11 +128,11 @@ func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, b
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	requestRules, responseRules *ruleSet
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.requestRules == nil {
 		return filter.Continue
 	}
@@ -151,7 +151,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 
 // applyToBody evaluates the rules against the body of the message with headers
 // h. Any action other than Continue means that the request has failed.
-func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) filter.FilterChainAction {
+func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) filter.Action {
 	w := pendingMetadataWrites{dynamicMetadata: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)

@@ -13,7 +13,7 @@ import (
 // TestOtherContentCannotHideProperty verifies that a policy on an extracted
 // property sees it in every body from which an application may read it.
 func TestOtherContentCannotHideProperty(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(metrics.NewStats()), "f",
+	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "f",
 		filtertest.ParseJSON(t, &jsonv3.JsonToMetadata{}, `{"request_rules": {"rules": [
 			{"selectors": [{"key": "op"}], "on_present": {"key": "plain"}},
 			{"selectors": [{"key": "op"}], "on_present": {"key": "guarded"}, "on_error": {"key": "guarded", "value": "error"}}

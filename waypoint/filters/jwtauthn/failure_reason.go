@@ -11,7 +11,7 @@ import (
 // failureReason explains for the failure log why JWT verification ended with
 // status s. It returns the category of the failure and a description. The
 // description quotes claims of the token, which have not been verified.
-func (c *jwtVerificationState) failureReason(s verifyStatus) (failures.Cause, string) {
+func (c *verification) failureReason(s verifyStatus) (failures.Cause, string) {
 	if c.jwksFailureReason != "" &&
 		(s == statusJWKSFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
 		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailureReason+"; "+c.describeIssuer(), "; ")
@@ -33,7 +33,7 @@ func (c *jwtVerificationState) failureReason(s verifyStatus) (failures.Cause, st
 	return failures.TokenRefused, reason
 }
 
-func (c *jwtVerificationState) describeIssuer() string {
+func (c *verification) describeIssuer() string {
 	if c.lastTokenClaims == nil || c.lastTokenClaims.issuer == "" {
 		return ""
 	}

@@ -40,7 +40,7 @@ func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 		// A different token, whose provider has keys.
 		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
-		cause, got := (&jwtVerificationState{
+		cause, got := (&verification{
 			lastTokenClaims: tt.about, jwksFailureReason: tt.unfetched,
 		}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
@@ -61,7 +61,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` +
 		base64.RawURLEncoding.EncodeToString([]byte(istiodPlaceholderModulusPrefix+"https://keys.example")) + `\"}]}`
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
-	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0],
+	if n := Warnings(f); len(n) != 1 || !strings.Contains(n[0],
 		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
 		t.Errorf("warnings = %q, want one that istiod could not fetch the JWKS", n)
 	}
@@ -69,7 +69,7 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request() did not return Stop, want the request stopped")
 	}
-	if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
+	if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
 		r.Reason != `istiod could not fetch the JWKS from https://keys.example; issuer "me"` {
 		t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because istiod could not fetch the JWKS",
 			r.Cause, r.Reason)

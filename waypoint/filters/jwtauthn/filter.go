@@ -60,28 +60,27 @@ import (
 // regardless of the filter's configured name.
 const metadataNamespace = "envoy.filters.http.jwt_authn"
 
-// NewHTTPFilterCompiler returns the compiler for the JWT authentication filter.
-// All filters that it creates share fetched keys and the cache of verified
-// tokens.
-func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
-	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.ExternalServiceOutages, log: o.WithDefaults().Log}
+// NewHTTPCompiler returns the compiler for the JWT authentication filter. All
+// filters that it creates share fetched keys and the cache of verified tokens.
+func NewHTTPCompiler(o deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
+	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.Outages, log: o.WithDefaults().Log}
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
 			return compileFilter(base, name, c, o.Stats, m)
 		})
 	return filter.WithPerRouteConfig(out, func(c *jwtv3.PerRouteConfig) (any, error) {
 		if c.GetDisabled() {
-			return perRouteJWTRequirementName(""), nil
+			return requirementName(""), nil
 		}
-		return perRouteJWTRequirementName(c.GetRequirementName()), nil
+		return requirementName(c.GetRequirementName()), nil
 	})
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
-	keyAndTokenCaches *sharedJWTCaches
-	counters          *filterCounters
+	caches   *sharedJWTCaches
+	counters *filterCounters
 
 	providers           map[string]*provider
 	soleJWTProvider     *provider // nil unless there is exactly one provider
@@ -105,16 +104,16 @@ type requirementRule struct {
 	requirement *jwtRequirement
 }
 
-// A perRouteJWTRequirementName is a compiled PerRouteConfig. It is the name of
-// a requirement, or empty if the route requires no token.
-type perRouteJWTRequirementName string
+// A requirementName is a compiled PerRouteConfig. It is the name of a
+// requirement, or empty if the route requires no token.
+type requirementName string
 
 func compileFilter(
-	base string, name filter.ConfiguredFilterName, c *jwtv3.JwtAuthentication, stats *metrics.Stats,
+	base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats,
 	m *sharedJWTCaches,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		ConfiguredFilterName: name, keyAndTokenCaches: m,
+		Named: name, caches: m,
 		counters:           newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
 		providers:          map[string]*provider{},
 		requirementsByName: map[string]*jwtRequirement{}, filterStateRules: map[string]*jwtRequirement{},
@@ -151,7 +150,7 @@ func compileFilter(
 func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 	var configs []*jwtv3.JwtProvider
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		p, notes, err := newProvider(all[name], f.keyAndTokenCaches)
+		p, notes, err := newProvider(all[name], f.caches)
 		if err != nil {
 			return fmt.Errorf("providers[%q].%w", name, err)
 		}
@@ -194,9 +193,8 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 	return nil
 }
 
-// A jwtVerificationState holds the state of the JWT verification of one
-// request.
-type jwtVerificationState struct {
+// A verification holds the state of the JWT verification of one request.
+type verification struct {
 	exchange            *filter.Exchange
 	filter              *httpFilter
 	now                 time.Time
@@ -207,15 +205,15 @@ type jwtVerificationState struct {
 	// jwksFailureReason describes why the keys for a token could not be
 	// fetched. It is empty if keys were available.
 	jwksFailureReason string
-	// headerWithInvalidClaimValue is the name of a header that cannot be set
-	// because a claim of a valid token is not a legal header value. It is empty
-	// if there is no such header.
-	headerWithInvalidClaimValue string
+	// invalidClaimHeader is the name of a header that cannot be set because a
+	// claim of a valid token is not a legal header value. It is empty if there
+	// is no such header.
+	invalidClaimHeader string
 }
 
 // Request verifies the tokens that the request is required to have, and sends a
 // local reply if the requirement is not met.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	f.removeTokenDerivedHeaders(x)
 	if f.bypassCORSPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
 		f.counters.preflightBypassed.Inc()
@@ -226,8 +224,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	if err != nil {
 		f.counters.denied.Inc()
 		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(),
-			ResponseCodeDetails: responseCodeDetails(err.Error()),
-			Cause:               failures.RefusedConfig, Reason: err.Error()}
+			Details: responseCodeDetails(err.Error()),
+			Cause:   failures.RefusedConfig, Reason: err.Error()}
 		if f.stripFailureResponse {
 			reply.Body = ""
 		}
@@ -239,7 +237,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	}
 	// Use the request's start time, so that checking the request again later
 	// gives the same result.
-	c := &jwtVerificationState{exchange: x, filter: f, now: x.Record.Start}
+	c := &verification{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
 	switch s := r.evaluate(c); {
@@ -252,8 +250,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return x.SendLocalReply(reply)
 	}
 	f.counters.allowed.Inc()
-	if c.headerWithInvalidClaimValue != "" {
-		return x.SendLocalReply(invalidClaimHeaderReply(c.headerWithInvalidClaimValue))
+	if c.invalidClaimHeader != "" {
+		return x.SendLocalReply(invalidClaimHeaderReply(c.invalidClaimHeader))
 	}
 	return filter.Continue
 }
@@ -263,7 +261,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 // the filter state. It returns an error if the route names an unknown
 // requirement.
 func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error) {
-	if name, ok := x.PerRouteFilterConfig(f.Name()).(perRouteJWTRequirementName); ok {
+	if name, ok := x.PerRouteFilterConfig(f.Name()).(requirementName); ok {
 		if name == "" {
 			return nil, nil
 		}
@@ -315,7 +313,7 @@ func isPreflight(h *message.Head) bool {
 // authentication with status s. path is the request's path before any tokens
 // were removed from it.
 func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus) filter.Reply {
-	r := filter.Reply{Status: http.StatusUnauthorized, ResponseCodeDetails: responseCodeDetails(s.String())}
+	r := filter.Reply{Status: http.StatusUnauthorized, Details: responseCodeDetails(s.String())}
 	if s == statusWrongAudience {
 		r.Status = http.StatusForbidden
 	}
@@ -336,9 +334,9 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 func invalidClaimHeaderReply(header string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
-		ResponseFlag:        telemetry.FlagDownstreamProtocolError,
-		ResponseCodeDetails: "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
-		Cause:               failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
+		ResponseFlag: telemetry.FlagDownstreamProtocolError,
+		Details:      "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
+		Cause:        failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
 	}
 }
 

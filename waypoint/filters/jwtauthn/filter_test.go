@@ -59,8 +59,8 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request() with an expired token did not return Stop")
 	}
-	r := x.TakePendingLocalReply()
-	if got := fmt.Sprint(r.Status, r.Body, r.ResponseCodeDetails,
+	r := x.TakeReply()
+	if got := fmt.Sprint(r.Status, r.Body, r.Details,
 		r.Headers); got != `401Jwt is expiredjwt_authn_access_denied{Jwt_is_expired}`+
 		`[www-authenticate Bearer realm="http://shop.example/a?b", error="invalid_token"]` {
 		t.Errorf(`reply = %q, want 401 "Jwt is expired" with an invalid_token challenge`, got)
@@ -303,7 +303,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	}
 
 	x := New("GET", "/else")
-	x.State.Set("who", "q", filter.NotSharedWithUpstream)
+	x.State.Set("who", "q", filter.NotShared)
 	if got := runFilter(f, x); got != "401 Jwt is missing" {
 		t.Errorf(`reply when filter state requires a token = %q, want "401 Jwt is missing"`, got)
 	}
@@ -343,7 +343,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 	f := w.buildFilter(t,
 		w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+
 			strings.Join(to, ",")+`]`), "")
-	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
+	if n := Warnings(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
 		t.Errorf("warnings = %q, want one about content-length", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
@@ -392,7 +392,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	// requests without a token still pass.
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-	if n := IgnoredSettingWarnings(f); len(n) != 1 {
+	if n := Warnings(f); len(n) != 1 {
 		t.Errorf("warnings = %q, want one", n)
 	}
 	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",

@@ -106,7 +106,7 @@ type jwtFilterFixture struct {
 func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 	s := metrics.NewStats()
 	return &jwtFilterFixture{
-		NewHTTPFilterCompiler(deps.FilterDependencies{Stats: s, Clusters: clusters}), sharedTestIssuer(), s,
+		NewHTTPCompiler(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s,
 	}
 }
 
@@ -141,7 +141,7 @@ func runFilter(f filter.HTTPFilter, x *filter.Exchange) string {
 	if f.Request(x) == filter.Continue {
 		return ""
 	}
-	r := x.TakePendingLocalReply()
+	r := x.TakeReply()
 	return fmt.Sprint(r.Status, " ", r.Body)
 }
 

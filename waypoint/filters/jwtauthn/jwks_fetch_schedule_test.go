@@ -53,8 +53,8 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
-		s.ConfigCompiler = NewHTTPFilterCompiler(deps.FilterDependencies{
-			Stats: s.stats, Clusters: s.clusters, ExternalServiceOutages: &s.outages,
+		s.ConfigCompiler = NewHTTPCompiler(deps.Deps{
+			Stats: s.stats, Clusters: s.clusters, Outages: &s.outages,
 		})
 		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
@@ -203,7 +203,7 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			s.setResponse(status, "sorry")
 			x := New("GET", "/", s.authHeader)
 			f.Request(x)
-			if r := x.TakePendingLocalReply(); r.Cause != failures.TokenKeysMissing ||
+			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
 				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
 				t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because the waypoint could not fetch the JWKS",
 					r.Cause, r.Reason)

@@ -275,7 +275,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 		if f.Request(x) != filter.Stop {
 			t.Fatalf("Request(%v) did not return Stop", c.path)
 		}
-		if got := x.TakePendingLocalReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
+		if got := x.TakeReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
 			t.Errorf("reply headers = %q, want %q", got, c.want)
 		}
 	}

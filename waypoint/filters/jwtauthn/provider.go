@@ -105,9 +105,9 @@ type verifiedToken struct {
 // provider's audiences. The returned token is nil unless the status is
 // statusValid.
 func (p *provider) verifyToken(
-	c *jwtVerificationState, f *extractedToken, audiences jwtrule.Audiences,
+	c *verification, f *extractedToken, audiences jwtrule.Audiences,
 ) (*verifiedToken, verifyStatus) {
-	a := c.filter.keyAndTokenCaches.tokenCache.get(p.id, f.rawToken)
+	a := c.filter.caches.tokenCache.get(p.id, f.rawToken)
 	c.filter.counters.recordCacheLookup(a != nil)
 	var t *parsedToken
 	if a != nil {
@@ -148,10 +148,10 @@ func (p *provider) verifyToken(
 		return nil, s
 	}
 	if p.jwksFetcher != nil { // local keys are checked when they are compiled
-		c.filter.keyAndTokenCaches.warnShortSecret(p.issuer, set)
+		c.filter.caches.warnShortSecret(p.issuer, set)
 	}
 	a = p.newVerifiedToken(t, set)
-	c.filter.keyAndTokenCaches.tokenCache.put(p.id, a)
+	c.filter.caches.tokenCache.put(p.id, a)
 	return a, statusValid
 }
 
@@ -160,7 +160,7 @@ func (p *provider) verifyToken(
 // even if the token's signature check is cached. A non-nil audiences argument
 // overrides the provider's list of allowed audiences.
 func (p *provider) validateClaims(
-	c *jwtVerificationState, f *extractedToken, t *registeredClaims, audiences jwtrule.Audiences,
+	c *verification, f *extractedToken, t *registeredClaims, audiences jwtrule.Audiences,
 ) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
@@ -181,13 +181,13 @@ func (p *provider) validateClaims(
 		return statusVerificationFailed
 	case p.maxTokenLifetime > 0 && t.expiresAt > now && t.expiresAt-now >= uint64(p.maxTokenLifetime/time.Second):
 		return statusVerificationFailed
-	case f.hasDuplicateParamOrCookie && p.forwardToken:
+	case f.duplicated && p.forwardToken:
 		return statusMultipleTokens
 	}
 	return statusValid
 }
 
-func (p *provider) currentKeys(c *jwtVerificationState) (*keySet, verifyStatus) {
+func (p *provider) currentKeys(c *verification) (*keySet, verifyStatus) {
 	if p.jwksFetcher == nil {
 		if p.localKeys == nil {
 			return nil, statusNoValidKeys
@@ -205,7 +205,7 @@ func (p *provider) currentKeys(c *jwtVerificationState) (*keySet, verifyStatus) 
 // refetchKeys returns a JWKS that is newer than the given one, and fetches it
 // if the limits on refetching permit. It returns statusUnknownKey if no newer
 // JWKS is available.
-func (p *provider) refetchKeys(c *jwtVerificationState, set *keySet) (*keySet, verifyStatus) {
+func (p *provider) refetchKeys(c *verification, set *keySet) (*keySet, verifyStatus) {
 	newer, err := p.jwksFetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
 		return nil, statusUnknownKey
@@ -215,7 +215,7 @@ func (p *provider) refetchKeys(c *jwtVerificationState, set *keySet) (*keySet, v
 
 // recordFetchResult converts the error of a JWKS fetch to a status. It also
 // records in c whether the client disconnected during the fetch.
-func (c *jwtVerificationState) recordFetchResult(err error) verifyStatus {
+func (c *verification) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
 	}
@@ -249,9 +249,9 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // headers and dynamic metadata. Unless the provider has forward set, it also
 // removes the JWT from the request. f describes where in the request the JWT
 // was found.
-func (p *provider) addClaimsToRequest(c *jwtVerificationState, f *extractedToken, a *verifiedToken) {
+func (p *provider) addClaimsToRequest(c *verification, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
-	c.headerWithInvalidClaimValue = cmp.Or(c.headerWithInvalidClaimValue, a.invalidClaimHeaderName)
+	c.invalidClaimHeader = cmp.Or(c.invalidClaimHeader, a.invalidClaimHeaderName)
 	for i := 0; i < len(a.claimHeaderPairs); i += 2 {
 		h.Fields.Append(a.claimHeaderPairs[i], a.claimHeaderPairs[i+1])
 	}

@@ -147,7 +147,7 @@ func TestShortSecretIsLoggedOnce(t *testing.T) {
 	}{{"HS256", 31, 1}, {"HS256", 32, 0}, {"", 31, 1}, {"HS512", 63, 1}, {"HS512", 64, 0}} {
 		var log bytes.Buffer
 		w := newJWTFilterFixture(nil)
-		w.ConfigCompiler = NewHTTPFilterCompiler(deps.FilterDependencies{
+		w.ConfigCompiler = NewHTTPCompiler(deps.Deps{
 			Stats: w.stats, Log: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		jwks := fmt.Sprintf(`{"keys":[{"kty":"oct","alg":%q,"k":%q}]}`, c.alg, base64URL(make([]byte, c.bytes)))

@@ -76,7 +76,7 @@ func (f *httpFilter) compileProviderRequirement(name string, only []string) (jwt
 }
 
 func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]jwtRequirement, error) {
-	return xdsvalue.ConvertRepeatedField("requirements[%d]: %w", list, f.compileRequirement)
+	return xdsvalue.Map("requirements[%d]: %w", list, f.compileRequirement)
 }
 
 // compileRequiresAny compiles the JWT requirements listed in requires_any, of
@@ -106,7 +106,7 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r jwtRequ
 
 // evaluate returns statusValid if the request of c meets the requirement.
 // Otherwise it returns the failure status that Envoy would report.
-func (r *jwtRequirement) evaluate(c *jwtVerificationState) verifyStatus {
+func (r *jwtRequirement) evaluate(c *verification) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
 		return r.evaluateProvider(c)
@@ -128,7 +128,7 @@ func (r *jwtRequirement) evaluate(c *jwtVerificationState) verifyStatus {
 // succeeds. If all children fail, it returns the most specific status. An
 // invalid token takes precedence over an unknown issuer, which takes precedence
 // over a missing token.
-func (r *jwtRequirement) evaluateRequiresAny(c *jwtVerificationState) verifyStatus {
+func (r *jwtRequirement) evaluateRequiresAny(c *verification) verifyStatus {
 	worst := statusTokenMissing
 	for i := range r.children {
 		s := r.children[i].evaluate(c)
@@ -152,7 +152,7 @@ const typicalMaxTokensPerRequest = 4
 // evaluateProvider requires a valid token from r.provider. All tokens in the
 // provider's locations must be valid, because the upstream might otherwise use
 // an invalid one.
-func (r *jwtRequirement) evaluateProvider(c *jwtVerificationState) verifyStatus {
+func (r *jwtRequirement) evaluateProvider(c *verification) verifyStatus {
 	p := r.provider
 	p.removeTokenDerivedHeaders(c.exchange.Request)
 	var list [typicalMaxTokensPerRequest]extractedToken
@@ -172,7 +172,7 @@ func (r *jwtRequirement) evaluateProvider(c *jwtVerificationState) verifyStatus 
 
 // verifyPresentTokens verifies the tokens that the request has in any
 // provider's locations. It succeeds if there are no tokens.
-func (r *jwtRequirement) verifyPresentTokens(c *jwtVerificationState) verifyStatus {
+func (r *jwtRequirement) verifyPresentTokens(c *verification) verifyStatus {
 	var list [typicalMaxTokensPerRequest]extractedToken
 	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
@@ -230,7 +230,7 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 
 // recordFailure writes s to the dynamic metadata if p sets
 // failed_status_in_metadata, and returns s. p may be nil.
-func (c *jwtVerificationState) recordFailure(p *provider, s verifyStatus) verifyStatus {
+func (c *verification) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusMetadataKey != "" {
 		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusMetadataKey,
 			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{

@@ -22,7 +22,7 @@ type sharedJWTCaches struct {
 	// unique ID.
 	providerIDCounter atomic.Uint64
 
-	fetchersByJWKSSource filter.WeakPointerMap[jwksSource, jwksFetcher]
+	fetchersByJWKSSource filter.WeakMap[jwksSource, jwksFetcher]
 
 	log           *slog.Logger
 	warnedIssuers sync.Map // the issuers that warnShortSecret has logged
@@ -81,7 +81,7 @@ const maxTokenCacheBytes = 8 << 20
 type tokenCache struct {
 	mu                                    sync.RWMutex
 	currentGeneration, previousGeneration map[tokenCacheKey]*verifiedToken
-	currentGenerationBytes                int
+	currentBytes                          int
 }
 
 type tokenCacheKey struct {
@@ -114,10 +114,10 @@ func (c *tokenCache) put(provider uint64, a *verifiedToken) {
 		c.currentGeneration[k] = a
 		return
 	}
-	if c.currentGeneration == nil || c.currentGenerationBytes+a.sizeBytes > maxTokenCacheBytes/2 {
-		c.previousGeneration, c.currentGeneration, c.currentGenerationBytes = c.currentGeneration,
+	if c.currentGeneration == nil || c.currentBytes+a.sizeBytes > maxTokenCacheBytes/2 {
+		c.previousGeneration, c.currentGeneration, c.currentBytes = c.currentGeneration,
 			map[tokenCacheKey]*verifiedToken{}, 0
 	}
 	c.currentGeneration[k] = a
-	c.currentGenerationBytes += a.sizeBytes
+	c.currentBytes += a.sizeBytes
 }

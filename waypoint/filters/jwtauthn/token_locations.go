@@ -16,12 +16,12 @@ import (
 // carry a token.
 type tokenLocation struct {
 	jwtrule.Location
-	issuers                    []string
-	acceptsTokensFromAnyIssuer bool
+	issuers   []string
+	anyIssuer bool
 }
 
 func (l *tokenLocation) allowsIssuer(issuer string) bool {
-	return l.acceptsTokensFromAnyIssuer || slices.Contains(l.issuers, issuer)
+	return l.anyIssuer || slices.Contains(l.issuers, issuer)
 }
 
 // tokenLocations is a list of token locations in the order in which Envoy
@@ -34,10 +34,9 @@ type tokenLocations []tokenLocation
 type extractedToken struct {
 	*tokenLocation
 	rawToken string
-	// hasDuplicateParamOrCookie is true if the request has another query
-	// parameter or cookie with the same name. The upstream might use that
-	// unverified value instead.
-	hasDuplicateParamOrCookie bool
+	// duplicated is true if the request has another query parameter or cookie
+	// with the same name. The upstream might use that unverified value instead.
+	duplicated bool
 }
 
 // newTokenLocations returns the locations in which the given providers look for
@@ -55,7 +54,7 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 				all = append(all, tokenLocation{Location: at})
 			}
 			all[i].issuers = append(all[i].issuers, p.GetIssuer())
-			all[i].acceptsTokensFromAnyIssuer = all[i].acceptsTokensFromAnyIssuer || p.GetIssuer() == ""
+			all[i].anyIssuer = all[i].anyIssuer || p.GetIssuer() == ""
 		}
 	}
 	slices.SortStableFunc(all, func(a, b tokenLocation) int {
@@ -76,9 +75,9 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 		case jwtrule.Header:
 			f.rawToken, ok = l.extractFromHeader(h)
 		case jwtrule.Param:
-			f.rawToken, f.hasDuplicateParamOrCookie, ok = h.QueryParam(l.Name, message.PercentDecode)
+			f.rawToken, f.duplicated, ok = h.QueryParam(l.Name, message.PercentDecode)
 		case jwtrule.Cookie:
-			f.rawToken, f.hasDuplicateParamOrCookie, ok = h.Cookie(l.Name)
+			f.rawToken, f.duplicated, ok = h.Cookie(l.Name)
 		}
 		if ok {
 			list = append(list, f)

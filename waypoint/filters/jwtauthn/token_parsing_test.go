@@ -157,12 +157,12 @@ func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		kept := f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token)
+		kept := f.caches.tokenCache.get(f.soleJWTProvider.id, token)
 		if want := 512 + len(token) + more; kept == nil || kept.sizeBytes != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
-		if f.keyAndTokenCaches.tokenCache.get(f.soleJWTProvider.id, token) != kept {
+		if f.caches.tokenCache.get(f.soleJWTProvider.id, token) != kept {
 			t.Errorf("%s: the token was verified again, want the cached result", fields)
 		}
 	}
@@ -211,7 +211,7 @@ func TestRejectionReasonIncludesClaims(t *testing.T) {
 	} {
 		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)
-		if got := x.TakePendingLocalReply().Reason; got != want {
+		if got := x.TakeReply().Reason; got != want {
 			t.Errorf("reason = %s, want %s", got, want)
 		}
 	}

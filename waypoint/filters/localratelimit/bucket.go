@@ -71,9 +71,9 @@ func (b *bucket) refill(now time.Duration) {
 	}
 }
 
-// remainingTokensAndRetryAfter returns the number of whole tokens in the
-// bucket, and the number of seconds until a token is available.
-func (b *bucket) remainingTokensAndRetryAfter(now time.Duration) (remaining uint64, seconds int64) {
+// status returns the number of whole tokens in the bucket, and the number of
+// seconds until a token is available.
+func (b *bucket) status(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refill(now)

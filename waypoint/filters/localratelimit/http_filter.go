@@ -55,33 +55,33 @@ import (
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler of the HTTP filter. A recompiled
-// filter keeps the buckets of its previous version if their configuration is
+// NewHTTPCompiler returns the compiler of the HTTP filter. A recompiled filter
+// keeps the buckets of its previous version if their configuration is
 // unchanged.
-func NewHTTPFilterCompiler(o deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(o deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newCompiler(o, monotonicNow, rand.Uint64N)
 }
 
 // filterFactory holds the dependencies and the limiter cache that all filters
 // from one compiler share.
 type filterFactory struct {
-	deps.FilterDependencies
+	deps.Deps
 	limitersByConfig *limiterCache
 	now              func() time.Duration
 	randN            func(n uint64) uint64
 }
 
 func newCompiler(
-	o deps.FilterDependencies, now func() time.Duration, randN func(n uint64) uint64,
+	o deps.Deps, now func() time.Duration, randN func(n uint64) uint64,
 ) filter.ConfigCompiler[filter.HTTPFilter] {
-	s := &filterFactory{FilterDependencies: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
+	s := &filterFactory{Deps: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
 	out := filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
+		func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
 			c, err := s.compileSettings(string(name), config)
-			return &httpFilter{ConfiguredFilterName: name, filterFactory: s, rateLimitSettings: c}, err
+			return &httpFilter{Named: name, filterFactory: s, rateLimitSettings: c}, err
 		})
-	out.NewPerRouteConfigAtLocation = func(location string, config proto.Message) (any, error) {
-		c, err := filter.CastAndValidateConfig[*localv3.LocalRateLimit](config)
+	out.NewPerRouteAt = func(location string, config proto.Message) (any, error) {
+		c, err := filter.ValidateConfig[*localv3.LocalRateLimit](config)
 		if err != nil {
 			return nil, err
 		}
@@ -106,15 +106,15 @@ type rateLimitSettings struct {
 	enabledFraction, enforcedFraction callout.RequestFraction // 0% by default, as in Envoy
 	perConnection                     bool
 
-	rateLimits           []route.RateLimit // if empty, the route's rate_limits apply
-	rateLimitStage       uint32
-	virtualHostLimitMode route.HostLimitMode
+	rateLimits     []route.RateLimit // if empty, the route's rate_limits apply
+	rateLimitStage uint32
+	vhostMode      route.HostLimitMode
 
 	rejectionStatus int
 	grpcStatus      telemetry.GRPCStatus
 	responseHeaders route.HeaderOps // response_headers_to_add
 	// request_headers_to_add_when_not_enforced.
-	headersWhenNotEnforced                route.HeaderOps
+	unenforcedHeaders                     route.HeaderOps
 	sendXRateLimitHeaders, sendRetryAfter bool
 
 	// These fields are the filter's counters.
@@ -130,8 +130,8 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &rateLimitSettings{
-		enabledFraction:  callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.RequestFraction{}),
-		enforcedFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(), callout.RequestFraction{}),
+		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.RequestFraction{}),
+		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.RequestFraction{}),
 		perConnection:    c.GetLocalRateLimitPerDownstreamConnection(),
 		rateLimitStage:   c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
 		sendXRateLimitHeaders: c.GetEnableXRatelimitHeaders() ==
@@ -149,9 +149,9 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 	}
 	switch c.GetVhRateLimits() {
 	case ratelimitv3.VhRateLimitsOptions_INCLUDE:
-		out.virtualHostLimitMode = route.HostLimitsInclude
+		out.vhostMode = route.HostLimitsInclude
 	case ratelimitv3.VhRateLimitsOptions_IGNORE:
-		out.virtualHostLimitMode = route.HostLimitsIgnore
+		out.vhostMode = route.HostLimitsIgnore
 	}
 	var err error
 	if out.limitConfig, err = newLimitConfig(c); err != nil {
@@ -160,7 +160,7 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 	if err = out.compileLimitsAndHeaders(c, s.RouteOptions); err != nil {
 		return nil, err
 	}
-	out.limiters, err = s.getOrCreateLimitersForConfig(location, c)
+	out.limiters, err = s.limitersFor(location, c)
 	return out, err
 }
 
@@ -184,7 +184,7 @@ func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o
 		o); err != nil {
 		return err
 	}
-	s.headersWhenNotEnforced, notes[2], err = route.CompileHeaders("request_headers",
+	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers",
 		c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
 		s.ConfigWarningList = append(s.ConfigWarningList, n...)
@@ -208,12 +208,10 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	return p, p.addDescriptorLimits(c.GetDescriptors())
 }
 
-// getOrCreateLimitersForConfig returns the limiters for the configuration c at
-// the given location. Only the bucket-related fields of c are part of the cache
-// key, so other fields can change without resetting the buckets.
-func (s *filterFactory) getOrCreateLimitersForConfig(
-	location string, c *localv3.LocalRateLimit,
-) (*limitersByFilterChain, error) {
+// limitersFor returns the limiters for the configuration c at the given
+// location. Only the bucket-related fields of c are part of the cache key, so
+// other fields can change without resetting the buckets.
+func (s *filterFactory) limitersFor(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
 		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),
@@ -228,14 +226,14 @@ func (s *filterFactory) getOrCreateLimitersForConfig(
 
 type httpFilter struct {
 	*filterFactory
-	filter.ConfiguredFilterName
+	filter.Named
 	*rateLimitSettings
 }
 
 // Request takes a token for the request. If none is available and the limit is
 // enforced, it sends a local reply.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	s := filter.PerRouteConfigOrDefault(x, f.Name(), f.rateLimitSettings)
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	s := filter.PerRouteOr(x, f.Name(), f.rateLimitSettings)
 	if !s.enabledFraction.SampleWithRand(f.randN) {
 		return filter.Continue
 	}
@@ -246,10 +244,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		w.connID = x.Conn.ID
 	}
 	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.requestDescriptors(x), now)
-	if v.bucketToReportInHeaders != nil &&
-		(v.xRateLimitHeaderMode == route.LimitHeadersOn ||
-			v.xRateLimitHeaderMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
-		x.SetFilterPrivateData(f, v.bucketToReportInHeaders)
+	if v.reported != nil &&
+		(v.headerMode == route.LimitHeadersOn ||
+			v.headerMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
+		x.SetPrivateData(f, v.reported)
 	}
 	if !v.limited && !v.limitedInShadowMode {
 		s.okCount.Inc()
@@ -261,15 +259,15 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		return filter.Continue
 	}
 	if !s.enforcedFraction.SampleWithRand(f.randN) {
-		s.headersWhenNotEnforced.Apply(x.Request, x.Record)
+		s.unenforcedHeaders.Apply(x.Request, x.Record)
 		return filter.Continue
 	}
 	s.enforcedCount.Inc()
 	return x.SendLocalReply(filter.Reply{
 		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited",
-		ResponseCodeDetails: "local_rate_limited",
-		ResponseFlag:        telemetry.FlagRateLimited,
-		Headers:             s.rejectionHeaders(x, v.bucketToReportInHeaders, now), Cause: failures.RateLimited,
+		Details:      "local_rate_limited",
+		ResponseFlag: telemetry.FlagRateLimited,
+		Headers:      s.rejectionHeaders(x, v.reported, now), Cause: failures.RateLimited,
 	})
 }
 
@@ -290,7 +288,7 @@ func (s *rateLimitSettings) requestDescriptors(x *filter.Exchange) (list []route
 	}
 	r, _ := x.Route()
 	matched, _ := r.(*route.Route)
-	routeLimits, host := matched.RateLimits(s.virtualHostLimitMode)
+	routeLimits, host := matched.RateLimits(s.vhostMode)
 	for _, limits := range [2][]route.RateLimit{routeLimits, host} {
 		for i := range limits {
 			if l := &limits[i]; l.Stage == s.rateLimitStage && l.DisableKey == "" {
@@ -309,17 +307,17 @@ func (s *rateLimitSettings) rejectionHeaders(x *filter.Exchange, b *bucket, now 
 	if !s.sendRetryAfter || s.rejectionStatus != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	_, seconds := b.remainingTokensAndRetryAfter(now)
+	_, seconds := b.status(now)
 	return callout.AppendRetryAfter(list, max(seconds, 1))
 }
 
 // Response adds the x-ratelimit-* headers if they are enabled for the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	b, ok := x.FilterPrivateData(f).(*bucket)
+	b, ok := x.PrivateData(f).(*bucket)
 	if !ok {
 		return
 	}
-	remaining, seconds := b.remainingTokensAndRetryAfter(f.now())
+	remaining, seconds := b.status(f.now())
 	h := &x.Response.Fields
 	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.maxTokens), 10))
 	h.Append("x-ratelimit-remaining", strconv.FormatUint(remaining, 10))

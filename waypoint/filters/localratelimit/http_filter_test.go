@@ -43,7 +43,7 @@ type rateLimitFixture struct {
 
 func newFixture(t testing.TB) *rateLimitFixture {
 	w := &rateLimitFixture{t: t, stats: metrics.NewStats()}
-	w.compiler = newCompiler(deps.FilterDependencies{Stats: w.stats}, func() time.Duration { return w.now },
+	w.compiler = newCompiler(deps.Deps{Stats: w.stats}, func() time.Duration { return w.now },
 		func(uint64) uint64 {
 			d := w.randomValues[0]
 			w.randomValues = w.randomValues[1:]
@@ -60,7 +60,7 @@ func (w *rateLimitFixture) buildFilter(config string) *httpFilter {
 
 func (w *rateLimitFixture) buildRouteConfig(place, config string) any {
 	w.t.Helper()
-	r, err := w.compiler.NewPerRouteConfigAtLocation(place,
+	r, err := w.compiler.NewPerRouteAt(place,
 		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 	if err != nil {
 		w.t.Fatal(err)
@@ -82,7 +82,7 @@ func sendRequest(f *httpFilter, x *filter.Exchange) string {
 	status := 200
 	x.Response = &message.Head{}
 	if f.Request(x) == filter.Stop {
-		r := x.TakePendingLocalReply()
+		r := x.TakeReply()
 		status = r.Status
 		for i := 0; i < len(r.Headers); i += 2 {
 			x.Response.Fields.Append(r.Headers[i], r.Headers[i+1])
@@ -141,8 +141,8 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request() over the limit did not return Stop")
 	}
-	r := x.TakePendingLocalReply()
-	if r.Body != "local_rate_limited" || r.ResponseCodeDetails != "local_rate_limited" ||
+	r := x.TakeReply()
+	if r.Body != "local_rate_limited" || r.Details != "local_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Errorf("reply = %+v, want local_rate_limited with the RL flag", r)
 	}
@@ -184,7 +184,7 @@ func TestLimitedRequestGetsConfiguredReply(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 503 x-local-rate-limit=GET")
 	x := defaultRequest()
 	f.Request(x)
-	if code, ok := x.TakePendingLocalReply().GRPCStatus.Code(); !ok || code != 8 {
+	if code, ok := x.TakeReply().GRPCStatus.Code(); !ok || code != 8 {
 		t.Errorf("gRPC status = %d, want 8", code)
 	}
 	w.expectEqual(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforcedJSON+`,"status":{"code":302}`),
@@ -237,7 +237,7 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
 	w.expectEqual(sendRequests(3, f, at(off)), "200 200 200")
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
-	if _, err := w.compiler.NewPerRouteConfigAtLocation("", ParseJSON(t, &localv3.LocalRateLimit{},
+	if _, err := w.compiler.NewPerRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
 		t.Errorf("compiling a route without a bucket = %v, want an error about token_bucket", err)
 	}
@@ -325,7 +325,7 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 				x := with(headers...)()
 				got := "200"
 				if f.Request(x) == filter.Stop {
-					got = fmt.Sprint(x.TakePendingLocalReply().Status)
+					got = fmt.Sprint(x.TakeReply().Status)
 				}
 				x.ClearFilterPrivateData()
 				if got != status {
@@ -356,7 +356,7 @@ func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	for _, user := range strings.Fields("joe joe jim joe ann jim joe") {
 		x := newRequest("a", "x-user: "+user)
 		got += user +
-			map[filter.FilterChainAction]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
+			map[filter.Action]string{filter.Continue: " passes, ", filter.Stop: " does not, "}[f.Request(x)]
 	}
 	w.expectEqual(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
 }
@@ -404,7 +404,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 }
 
 func TestRateLimitCheckDoesNotAllocate(t *testing.T) {
-	f := MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}), filterName,
+	f := MustCompile(t, NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats()}), filterName,
 		ParseJSON(t, &localv3.LocalRateLimit{},
 			`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+alwaysEnforcedJSON+`,`+
 				descriptorsConfig+`}`))

@@ -22,7 +22,7 @@ type limitConfig struct {
 	alwaysConsumeDefaultBucket bool
 	limitIndexByKey            map[string]int
 	descriptorLimits           []descriptorLimit
-	wildcardLimitIndexes       []int
+	wildcards                  []int
 	maxDynamicBuckets          uint32 // max_dynamic_descriptors
 }
 
@@ -56,7 +56,7 @@ func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDesc
 		// request has an empty descriptor value.
 		p.limitIndexByKey[key] = i
 		if l.hasWildcard {
-			p.wildcardLimitIndexes = append(p.wildcardLimitIndexes, i)
+			p.wildcards = append(p.wildcards, i)
 		}
 		p.descriptorLimits = append(p.descriptorLimits, l)
 	}
@@ -89,14 +89,13 @@ type limiter struct {
 	*limitConfig
 	defaultBucket *bucket
 
-	mu                      sync.Mutex
-	nonWildcardTokenBuckets map[int]*bucket    // keyed by index into limits
-	wildcardBuckets         map[int]*bucketLRU // keyed by index into limits
+	mu              sync.Mutex
+	fixedBuckets    map[int]*bucket    // keyed by index into limits
+	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
 	// memoryBytes is the limiter's estimated memory use. It is included in
-	// sharedMemoryUsageBytes as long as the limiter is in its
-	// [limitersByFilterChain].
-	memoryBytes            int
-	sharedMemoryUsageBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
+	// usedBytes as long as the limiter is in its [limitersByFilterChain].
+	memoryBytes int
+	usedBytes   *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
 
 // These constants estimate the memory use of a limiter's parts in bytes,
@@ -108,7 +107,7 @@ const (
 )
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
-	l := &limiter{limitConfig: p, sharedMemoryUsageBytes: total}
+	l := &limiter{limitConfig: p, usedBytes: total}
 	if p.defaultBucketConfig != nil {
 		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
 	}
@@ -119,9 +118,9 @@ func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter
 // trackMemory adds n bytes to the limiter's memory estimate. The caller must
 // hold l.mu, unless l is still being constructed.
 func (l *limiter) trackMemory(n int) {
-	if l.sharedMemoryUsageBytes != nil {
+	if l.usedBytes != nil {
 		l.memoryBytes += n
-		l.sharedMemoryUsageBytes.Add(int64(n))
+		l.usedBytes.Add(int64(n))
 	}
 }
 
@@ -132,22 +131,22 @@ func (l *limiter) removeFromMemoryAccounting() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.trackMemory(-l.memoryBytes)
-	l.sharedMemoryUsageBytes = nil
+	l.usedBytes = nil
 }
 
-// getOrCreateNonWildcardBucket returns the token bucket of the descriptor limit
-// with index i, and creates the bucket on first use. That limit must not have a
-// wildcard value.
-func (l *limiter) getOrCreateNonWildcardBucket(i int, now time.Duration) *bucket {
+// fixedBucket returns the token bucket of the descriptor limit with index i,
+// and creates the bucket on first use. That limit must not have a wildcard
+// value.
+func (l *limiter) fixedBucket(i int, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.nonWildcardTokenBuckets[i]
+	b := l.fixedBuckets[i]
 	if b == nil {
-		if l.nonWildcardTokenBuckets == nil {
-			l.nonWildcardTokenBuckets = map[int]*bucket{}
+		if l.fixedBuckets == nil {
+			l.fixedBuckets = map[int]*bucket{}
 		}
 		b = newBucket(l.descriptorLimits[i].bucketConfig, now)
-		l.nonWildcardTokenBuckets[i] = b
+		l.fixedBuckets[i] = b
 		l.trackMemory(bucketOverheadBytes)
 	}
 	return b
@@ -204,7 +203,7 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, b := range l.nonWildcardTokenBuckets {
+	for _, b := range l.fixedBuckets {
 		if !b.isIdleSince(cutoff) {
 			return false
 		}
@@ -223,18 +222,18 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 type rateLimitDecision struct {
 	limited             bool
 	limitedInShadowMode bool // only a shadow-mode limit was exceeded
-	// bucketToReportInHeaders is the bucket that limited the request, or else
-	// the bucket to describe in the x-ratelimit-* headers. It may be nil.
-	bucketToReportInHeaders *bucket
-	xRateLimitHeaderMode    route.LimitHeaderMode
+	// reported is the bucket that limited the request, or else the bucket to
+	// describe in the x-ratelimit-* headers. It may be nil.
+	reported   *bucket
+	headerMode route.LimitHeaderMode
 }
 
 // A matchedBucket is a bucket from which a request must take tokens.
 type matchedBucket struct {
 	*bucket
-	shadowMode           bool
-	tokensToConsume      float64
-	xRateLimitHeaderMode route.LimitHeaderMode
+	shadowMode      bool
+	tokensToConsume float64
+	headerMode      route.LimitHeaderMode
 }
 
 // takeTokens charges a request with the given descriptors. It takes tokens from
@@ -255,7 +254,7 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
 	priorDecision := rateLimitDecision{
-		bucketToReportInHeaders: matches[0].bucket, xRateLimitHeaderMode: matches[0].xRateLimitHeaderMode,
+		reported: matches[0].bucket, headerMode: matches[0].headerMode,
 	}
 	for _, m := range matches {
 		if m.tryTakeTokens(m.tokensToConsume, now) {
@@ -263,7 +262,7 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		}
 		if !m.shadowMode {
 			return rateLimitDecision{
-				limited: true, bucketToReportInHeaders: m.bucket, xRateLimitHeaderMode: m.xRateLimitHeaderMode,
+				limited: true, reported: m.bucket, headerMode: m.headerMode,
 			}
 		}
 		priorDecision.limitedInShadowMode = true
@@ -291,26 +290,26 @@ func (l *limiter) takeDefaultToken(priorDecision rateLimitDecision, now time.Dur
 		return rateLimitDecision{limited: true}
 	}
 	if !l.defaultBucket.tryTakeTokens(1, now) {
-		return rateLimitDecision{limited: true, bucketToReportInHeaders: l.defaultBucket}
+		return rateLimitDecision{limited: true, reported: l.defaultBucket}
 	}
-	if priorDecision.bucketToReportInHeaders == nil {
-		priorDecision.bucketToReportInHeaders = l.defaultBucket
+	if priorDecision.reported == nil {
+		priorDecision.reported = l.defaultBucket
 	}
 	return priorDecision
 }
 
 func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (matchedBucket, bool) {
-	m := matchedBucket{tokensToConsume: 1, xRateLimitHeaderMode: d.HeaderMode}
+	m := matchedBucket{tokensToConsume: 1, headerMode: d.HeaderMode}
 	if d.HasHits {
 		m.tokensToConsume = float64(d.Hits)
 	}
 	var keyBuf [128]byte
 	key := appendDescriptorKey(keyBuf[:0], d.Entries)
 	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.descriptorLimits[i].hasWildcard {
-		m.bucket, m.shadowMode = l.getOrCreateNonWildcardBucket(i, now), l.descriptorLimits[i].shadowMode
+		m.bucket, m.shadowMode = l.fixedBucket(i, now), l.descriptorLimits[i].shadowMode
 		return m, true
 	}
-	for _, i := range l.wildcardLimitIndexes {
+	for _, i := range l.wildcards {
 		if c := &l.descriptorLimits[i]; c.matches(d.Entries) {
 			m.bucket, m.shadowMode = l.wildcardBucket(i, key, now), c.shadowMode
 			return m, true

@@ -14,7 +14,7 @@ import (
 // configure the buckets. A recompiled configuration with the same key reuses
 // the existing limiters.
 type limiterCache struct {
-	filter.WeakPointerMap[string, limitersByFilterChain]
+	filter.WeakMap[string, limitersByFilterChain]
 }
 
 func (m *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChain {
@@ -30,13 +30,13 @@ func (m *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChai
 // shares one filter instance among identical chains, so it needs a limiter per
 // chain for the same behavior.
 type limitersByFilterChain struct {
-	mu                      sync.RWMutex
-	limitersByKey           map[rateLimiterScope]*limiter
-	sizeThatTriggersCleanup int
+	mu            sync.RWMutex
+	limitersByKey map[rateLimiterScope]*limiter
+	cleanupAt     int
 
-	bytesUsedByPerConnLimiters atomic.Int64
-	// maxBytesBeforeEviction is the value of bytesUsedByPerConnLimiters above
-	// which limiters are evicted. Zero means maxConnLimiterBytes.
+	perConnBytes atomic.Int64
+	// maxBytesBeforeEviction is the value of perConnBytes above which limiters
+	// are evicted. Zero means maxConnLimiterBytes.
 	maxBytesBeforeEviction atomic.Int64
 }
 
@@ -71,7 +71,7 @@ func (p *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConf
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.limitersByKey) >= max(p.sizeThatTriggersCleanup, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
+	if len(p.limitersByKey) >= max(p.cleanupAt, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
 		p.removeIdleLimiters(now, w)
 	}
 	if l = p.limitersByKey[w]; l != nil {
@@ -79,7 +79,7 @@ func (p *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConf
 	}
 	var total *atomic.Int64
 	if w.connID != 0 {
-		total = &p.bytesUsedByPerConnLimiters
+		total = &p.perConnBytes
 	}
 	l = newLimiter(config, now, total)
 	p.limitersByKey[w] = l
@@ -105,17 +105,17 @@ func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep rateL
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
-			if p.bytesUsedByPerConnLimiters.Load() <= maxConnLimiterBytes/4*3 {
+			if p.perConnBytes.Load() <= maxConnLimiterBytes/4*3 {
 				break
 			}
 		}
 	}
-	p.sizeThatTriggersCleanup = 2 * len(p.limitersByKey)
+	p.cleanupAt = 2 * len(p.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
-	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.bytesUsedByPerConnLimiters.Load()/4*5))
+	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.perConnBytes.Load()/4*5))
 }
 
 func (p *limitersByFilterChain) exceedsMemoryLimit() bool {
-	return p.bytesUsedByPerConnLimiters.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
+	return p.perConnBytes.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
 }

@@ -22,25 +22,25 @@ import (
 // details local_ratelimit_close_over_limit and is counted in
 // local_rate_limit.<stat_prefix>.rate_limited.
 func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.NetworkFilter] {
-	shared := &filter.WeakPointerMap[string, bucket]{} // by share_key and token_bucket
+	shared := &filter.WeakMap[string, bucket]{} // by share_key and token_bucket
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *networkv3.LocalRateLimit) (filter.NetworkFilter, error) {
 			s, err := newBucketConfig(c.GetTokenBucket())
 			if err != nil {
 				return nil, err
 			}
 			return &networkFilter{
-				ConfiguredFilterName: name, bucket: getOrCreateSharedTokenBucket(shared, c.GetShareKey(), s),
-				disabled:     !callout.IsRuntimeFeatureEnabled(c.GetRuntimeEnabled()),
+				Named: name, bucket: sharedBucket(shared, c.GetShareKey(), s),
+				disabled:     !callout.FeatureEnabled(c.GetRuntimeEnabled()),
 				limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 			}, nil
 		})
 }
 
-// getOrCreateSharedTokenBucket returns the bucket shared by all filters with
-// the given share_key and bucket configuration. If key is empty, it returns a
-// new, unshared bucket.
-func getOrCreateSharedTokenBucket(shared *filter.WeakPointerMap[string, bucket], key string, z bucketConfig) *bucket {
+// sharedBucket returns the bucket shared by all filters with the given
+// share_key and bucket configuration. If key is empty, it returns a new,
+// unshared bucket.
+func sharedBucket(shared *filter.WeakMap[string, bucket], key string, z bucketConfig) *bucket {
 	create := func() (*bucket, error) { return newBucket(z, monotonicNow()), nil }
 	if key == "" {
 		b, _ := create()
@@ -55,14 +55,14 @@ var processStart = time.Now()
 func monotonicNow() time.Duration { return time.Since(processStart) }
 
 type networkFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	bucket       *bucket
 	disabled     bool
 	limitedConns *metrics.Counter
 }
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.disabled || !c.TryMarkCountedByFilter(f) || f.bucket.tryTakeTokens(1, monotonicNow()) {
+	if f.disabled || !c.MarkCounted(f) || f.bucket.tryTakeTokens(1, monotonicNow()) {
 		return nil
 	}
 	f.limitedConns.Inc()

@@ -55,9 +55,9 @@ const (
 	levelCritical = slog.LevelError + 4
 )
 
-// getOrCreateMetatable returns the metatable of class c, which it creates on
-// first use. As in Envoy, every object has the logging methods.
-func (s *luaStateWithScript) getOrCreateMetatable(c envoyAPIObjectType) *vm.Table {
+// metatable returns the metatable of class c, which it creates on first use. As
+// in Envoy, every object has the logging methods.
+func (s *scriptState) metatable(c envoyAPIObjectType) *vm.Table {
 	if s.classMetatables[c] != nil {
 		return s.classMetatables[c]
 	}
@@ -84,17 +84,17 @@ func (s *luaStateWithScript) getOrCreateMetatable(c envoyAPIObjectType) *vm.Tabl
 // as headers, and pushes the object onto the Lua stack. It returns 1, the
 // number of values pushed. The object may reference c, so a script that stores
 // the object can keep c from being garbage collected.
-func (c *scriptInvocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data any) int {
-	return t.Return(t.NewUserdata(data, c.luaState.getOrCreateMetatable(of), scriptInvocationSizeBytes).AsLuaValue())
+func (c *invocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data any) int {
+	return t.Return(t.NewUserdata(data, c.luaState.metatable(of), scriptInvocationSizeBytes).AsLuaValue())
 }
 
 // runningScriptCall returns the script call that the Lua thread t is running.
 // Lua API objects exist only within script calls.
-func runningScriptCall(t *vm.Thread) *scriptInvocation { return t.HostData().(*scriptInvocation) }
+func runningScriptCall(t *vm.Thread) *invocation { return t.HostData().(*invocation) }
 
-// getUserdataFromSelfArg returns the data of the Lua object whose method is
-// being called. It raises an error if the data is not a T.
-func getUserdataFromSelfArg[T any](t *vm.Thread) T {
+// selfUserdata returns the data of the Lua object whose method is being called.
+// It raises an error if the data is not a T.
+func selfUserdata[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
 			return data
@@ -104,22 +104,22 @@ func getUserdataFromSelfArg[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// getInvocationFromSelfArg returns the invocation of envoy_on_request or
+// selfInvocation returns the invocation of envoy_on_request or
 // envoy_on_response that created the object whose Lua method is being called.
 // For example, in handle:headers(), it returns the invocation that handle was
 // passed to. It raises a Lua error if that is not the invocation currently
 // running.
-func getInvocationFromSelfArg(t *vm.Thread) *scriptInvocation {
-	return getUserdataFromSelfArg[*scriptInvocation](t).raiseErrorIfOutOfScope(t)
+func selfInvocation(t *vm.Thread) *invocation {
+	return selfUserdata[*invocation](t).checkScope(t)
 }
 
-// newMethodReturningAPIObject returns the Go implementation of a Lua method
-// that just returns another API object, such as connection:ssl(). The returned
-// object has the class given by of. The new object refers to the same request
-// as the object on which the method was called.
-func newMethodReturningAPIObject(of envoyAPIObjectType) vm.NativeFunc {
+// objectMethod returns the Go implementation of a Lua method that just returns
+// another API object, such as connection:ssl(). The returned object has the
+// class given by of. The new object refers to the same request as the object on
+// which the method was called.
+func objectMethod(of envoyAPIObjectType) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := getInvocationFromSelfArg(t)
+		c := selfInvocation(t)
 		return c.pushObject(t, of, c)
 	}
 }
@@ -142,45 +142,45 @@ func noopMethod(*vm.Thread) int { return 0 }
 func streamHandleMethods() vm.NativeFuncsByName {
 	// configured returns a Lua method whose result is an object that wraps a
 	// part of the configuration.
-	configured := func(of envoyAPIObjectType, part func(*scriptInvocation) *structpb.Struct) vm.NativeFunc {
+	configured := func(of envoyAPIObjectType, part func(*invocation) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			return c.pushObject(t, of, part(c))
 		}
 	}
 	return vm.NativeFuncsByName{
 		"headers": func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			if c.headersObject.Metatable == nil {
 				c.headersVisibleToScript.call = c
 				c.headersObject = vm.Userdata{
-					Data: &c.headersVisibleToScript, Metatable: c.luaState.getOrCreateMetatable(headersClass),
+					Data: &c.headersVisibleToScript, Metatable: c.luaState.metatable(headersClass),
 					DataBytes: scriptInvocationSizeBytes,
 				}
 			}
 			return t.Return(c.headersObject.AsLuaValue())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
 		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
 		"respond": respondWithLocalReply, "httpCall": httpCall,
 
-		"metadata":    configured(metadataClass, (*scriptInvocation).routeMetadata),
-		"route":       configured(routeClass, (*scriptInvocation).routeMetadata),
-		"virtualHost": configured(routeClass, (*scriptInvocation).virtualHostMetadata),
+		"metadata":    configured(metadataClass, (*invocation).routeMetadata),
+		"route":       configured(routeClass, (*invocation).routeMetadata),
+		"virtualHost": configured(routeClass, (*invocation).virtualHostMetadata),
 		"filterContext": configured(metadataClass,
-			func(c *scriptInvocation) *structpb.Struct { return c.filterContext }),
-		"streamInfo":           newMethodReturningAPIObject(streamInfoClass),
-		"connection":           newMethodReturningAPIObject(connectionClass),
-		"connectionStreamInfo": newMethodReturningAPIObject(connectionInfoClass),
+			func(c *invocation) *structpb.Struct { return c.filterContext }),
+		"streamInfo":           objectMethod(streamInfoClass),
+		"connection":           objectMethod(connectionClass),
+		"connectionStreamInfo": objectMethod(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			return c.pushObject(t, statsClass, c.luaFilter.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
-			getInvocationFromSelfArg(t).exchange.ClearRoute()
+			selfInvocation(t).exchange.ClearRoute()
 			return 0
 		},
 		"timestamp": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(currentTimestamp(t)))) },
@@ -193,20 +193,20 @@ func streamHandleMethods() vm.NativeFuncsByName {
 	}
 }
 
-func (c *scriptInvocation) route() *route.Route {
+func (c *invocation) route() *route.Route {
 	r, _ := c.exchange.Route()
 	matched, _ := r.(*route.Route)
 	return matched
 }
 
-func (c *scriptInvocation) routeMetadata() *structpb.Struct {
+func (c *invocation) routeMetadata() *structpb.Struct {
 	if r := c.route(); r != nil {
 		return c.luaFilter.luaFilterMetadata(r.Metadata)
 	}
 	return nil
 }
 
-func (c *scriptInvocation) virtualHostMetadata() *structpb.Struct {
+func (c *invocation) virtualHostMetadata() *structpb.Struct {
 	if r := c.route(); r != nil && r.VirtualHost != nil {
 		return c.luaFilter.luaFilterMetadata(r.VirtualHost.Metadata)
 	}
@@ -226,7 +226,7 @@ func currentTimestamp(t *vm.Thread) int64 {
 
 func base64Escape(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.ChargeTemporaryMemory(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	t.ChargeScratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
 
@@ -234,7 +234,7 @@ func base64Escape(t *vm.Thread) int {
 // ignores white space, and padding may be missing or consist of dots.
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.ChargeTemporaryMemory(2 * len(text))
+	t.ChargeScratch(2 * len(text))
 	text = strings.Map(func(r rune) rune {
 		switch r {
 		case ' ', '\t', '\n', '\v', '\f', '\r':

@@ -8,7 +8,7 @@ import (
 
 // A bodyBuffer is a script's view of a whole body or of one chunk.
 type bodyBuffer struct {
-	call             *scriptInvocation
+	call             *invocation
 	bytes            []byte // owned by the exchange unless changed
 	changedByScript  bool
 	alreadyForwarded bool
@@ -16,11 +16,11 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := getInvocationFromSelfArg(t)
+	c := selfInvocation(t)
 	c.checkHeadersUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
-		var action filter.FilterChainAction
+		var action filter.Action
 		t.RunWithStateUnlocked(func() { bytes, action = callout.ReadWholeBody(c.exchange, "a Lua script") })
 		if action != filter.Continue {
 			c.abortWith(action)
@@ -34,9 +34,9 @@ func readWholeBody(t *vm.Thread) int {
 	return c.pushObject(t, bufferClass, c.body)
 }
 
-func getBodyBufferFromSelfArg(t *vm.Thread) *bodyBuffer {
-	b := getUserdataFromSelfArg[*bodyBuffer](t)
-	if b.call.raiseErrorIfOutOfScope(t); b.alreadyForwarded {
+func selfBuffer(t *vm.Thread) *bodyBuffer {
+	b := selfUserdata[*bodyBuffer](t)
+	if b.call.checkScope(t); b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
@@ -44,26 +44,26 @@ func getBodyBufferFromSelfArg(t *vm.Thread) *bodyBuffer {
 
 func bufferMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
-		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(getBodyBufferFromSelfArg(t).bytes))) },
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(selfBuffer(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := getBodyBufferFromSelfArg(t), t.CheckInt(2), t.CheckInt(3)
+			b, from, n := selfBuffer(t), t.CheckInt(2), t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}
 			return t.Return(t.Bytes(b.bytes[from : from+n]))
 		},
 		"setBytes": func(t *vm.Thread) int {
-			b, text := getBodyBufferFromSelfArg(t), t.CheckString(2)
-			b.call.chargeMemory(t, len(text)-b.replacementSizeOrZero())
+			b, text := selfBuffer(t), t.CheckString(2)
+			b.call.chargeMemory(t, len(text)-b.replacementSize())
 			b.bytes, b.changedByScript = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
 	}
 }
 
-// replacementSizeOrZero returns the size of the buffer if the script has
-// replaced its contents, and 0 otherwise.
-func (b *bodyBuffer) replacementSizeOrZero() int {
+// replacementSize returns the size of the buffer if the script has replaced its
+// contents, and 0 otherwise.
+func (b *bodyBuffer) replacementSize() int {
 	if b.changedByScript {
 		return len(b.bytes)
 	}

@@ -14,7 +14,7 @@ import (
 type bodyStream struct {
 	// mu prevents close from running while Data has unlocked the Lua state.
 	mu             sync.Mutex
-	call           *scriptInvocation
+	call           *invocation
 	scriptWaitsFor scriptWaitReason
 	bodyEnded      bool
 	trailers       *header.Fields // set together with bodyEnded
@@ -34,7 +34,7 @@ const (
 
 // startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
-func (c *scriptInvocation) startBodyStream() {
+func (c *invocation) startBodyStream() {
 	// The headers are sent before the script sees a chunk. On Envoy, a script
 	// that changes the body's size must therefore change content-length first.
 	p := c.luaState.script
@@ -72,7 +72,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 			c.pushTrailers(t, trailers)
 		}
 	})
-	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSizeOrZero()
+	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSize()
 	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
 		if reply := c.handleError(s.err); reply != nil {
@@ -95,11 +95,11 @@ func (s *bodyStream) close() {
 	c.clearRequestRefs()
 }
 
-// trailersIfBodyEnded reports whether the whole body has been read, and returns
+// receivedTrailers reports whether the whole body has been read, and returns
 // the trailers if so.
-func (c *scriptInvocation) trailersIfBodyEnded() (trailers *header.Fields, ended bool) {
+func (c *invocation) receivedTrailers() (trailers *header.Fields, ended bool) {
 	switch {
-	case c.deferredMetadataWrites != nil:
+	case c.pendingMetadata != nil:
 		return c.bodyStream.trailers, c.bodyStream.bodyEnded
 	case c.body != nil:
 		return c.exchange.Trailer(), true
@@ -109,7 +109,7 @@ func (c *scriptInvocation) trailersIfBodyEnded() (trailers *header.Fields, ended
 
 // awaitBodyPart suspends the script until [bodyStream.Data] resumes it with a
 // chunk or the trailers, as selected by kind.
-func (c *scriptInvocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) int {
+func (c *invocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) int {
 	if !t.IsRootThread() {
 		abortScriptf("a coroutine cannot wait for body chunks or trailers")
 	}
@@ -123,10 +123,10 @@ func (c *scriptInvocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) in
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := getInvocationFromSelfArg(t)
+	c := selfInvocation(t)
 	c.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.raiseErrorIfOutOfScope(t).trailersIfBodyEnded(); ended {
+		if _, ended := c.checkScope(t).receivedTrailers(); ended {
 			return t.Return(vm.Value{})
 		}
 		return c.awaitBodyPart(t, awaitsChunk)
@@ -135,15 +135,15 @@ func bodyChunks(t *vm.Thread) int {
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := getInvocationFromSelfArg(t)
-	if trailers, ended := c.trailersIfBodyEnded(); ended {
+	c := selfInvocation(t)
+	if trailers, ended := c.receivedTrailers(); ended {
 		return c.pushTrailers(t, trailers)
 	}
 	return c.awaitBodyPart(t, awaitsTrailers)
 }
 
 // pushTrailers pushes a Lua object for the trailers, or nil if there are none.
-func (c *scriptInvocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
+func (c *invocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
 	if trailers == nil || trailers.Len() == 0 {
 		return t.Return(vm.Value{})
 	}

@@ -38,7 +38,7 @@ func importPublicKey(t *vm.Thread) int {
 			imported.key, imported.sizeBytes = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, getInvocationFromSelfArg(t).luaState.getOrCreateMetatable(publicKeyClass),
+	return t.Return(t.NewUserdata(imported, selfInvocation(t).luaState.metatable(publicKeyClass),
 		256+imported.sizeBytes).AsLuaValue())
 }
 
@@ -55,7 +55,7 @@ func bytesArgWithLength(t *vm.Thread, i int) []byte {
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
 	}
-	t.ChargeTemporaryMemory(len(s))
+	t.ChargeScratch(len(s))
 	return []byte(s)
 }
 

@@ -44,14 +44,14 @@ import (
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler for the Lua HTTP filter.
-func NewHTTPFilterCompiler(parts deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for the Lua HTTP filter.
+func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
 	scripts := &scriptCache{filterDeps: o}
 	stats := newScriptStats(o.Stats)
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *luav3.Lua) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTPFilter, error) {
 		f := &httpFilter{
-			ConfiguredFilterName: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
+			Named: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
 			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
@@ -78,7 +78,7 @@ func (r *routeConfig) ConfigWarnings() []string {
 	if r.script == nil {
 		return nil
 	}
-	return r.script.unsupportedFeatureWarnings
+	return r.script.warnings
 }
 
 // A scriptCache lets Lua filters with the same name and source code share one
@@ -86,8 +86,8 @@ func (r *routeConfig) ConfigWarnings() []string {
 // extensions with the same source have different filter names, and therefore
 // separate globals.
 type scriptCache struct {
-	filterDeps *deps.FilterDependencies
-	scripts    filter.WeakPointerMap[scriptKey, loadedScript]
+	filterDeps *deps.Deps
+	scripts    filter.WeakMap[scriptKey, loadedScript]
 }
 
 // A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
@@ -112,8 +112,8 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
-	deps               *deps.FilterDependencies
+	filter.Named
+	deps               *deps.Deps
 	stats              *scriptStats
 	defaultScript      *loadedScript // nil if only routes have a script
 	namedScripts       map[string]*loadedScript
@@ -147,10 +147,10 @@ func (f *httpFilter) compileScripts(c *luav3.Lua, scripts *scriptCache) (err err
 // ConfigWarnings lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) ConfigWarnings() (notes []string) {
 	if f.defaultScript != nil {
-		notes = append(notes, f.defaultScript.unsupportedFeatureWarnings...)
+		notes = append(notes, f.defaultScript.warnings...)
 	}
 	for _, c := range f.namedScripts {
-		notes = append(notes, c.unsupportedFeatureWarnings...)
+		notes = append(notes, c.warnings...)
 	}
 	return notes
 }
@@ -175,18 +175,18 @@ func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *struc
 	}
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	code, context := f.scriptForRequest(x)
 	if code == nil || !code.hasOnRequest {
 		return filter.Continue
 	}
-	return (&scriptInvocation{luaFilter: f, exchange: x, filterContext: context, head: x.Request}).run(code)
+	return (&invocation{luaFilter: f, exchange: x, filterContext: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPendingMetadata(x)
 	if code, context := f.scriptForRequest(x); code != nil && code.hasOnResponse {
-		(&scriptInvocation{
+		(&invocation{
 			luaFilter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true,
 		}).run(code)
 	}

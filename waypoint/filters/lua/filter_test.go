@@ -30,10 +30,10 @@ func inlineSource(s string) *corev3.DataSource {
 func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
-	o := deps.FilterDependencies{
+	o := deps.Deps{
 		Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace})),
 	}
-	return filtertest.MustCompile(t, NewHTTPFilterCompiler(o), canonicalFilterName, config).(*httpFilter), log
+	return filtertest.MustCompile(t, NewHTTPCompiler(o), canonicalFilterName, config).(*httpFilter), log
 }
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
@@ -127,7 +127,7 @@ func TestRespondSendsLocalReply(t *testing.T) {
 		scriptConfig(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
 	x := filtertest.New("GET", "/")
 	action := f.Request(x)
-	r := x.TakePendingLocalReply()
+	r := x.TakeReply()
 	if action != filter.Stop || r.Status != 403 || r.Body != "no" ||
 		fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
 		t.Errorf(`action %v, reply %+v, log %s, want Stop with 403 "no", two x-why headers and an empty log`,
@@ -146,7 +146,7 @@ func TestLuaGlobalsPersistAfterLocalReplyAndGC(t *testing.T) {
 		if f.Request(x) != filter.Stop || log.Len() > 0 {
 			t.Fatalf("Request() continued or logged %q, want Stop and an empty log", log)
 		}
-		if got := x.TakePendingLocalReply().Body; got != strconv.Itoa(i) {
+		if got := x.TakeReply().Body; got != strconv.Itoa(i) {
 			t.Errorf("request %d: counter = %s, want %v", i, got, i)
 		}
 		runtime.GC()
@@ -269,7 +269,7 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 // and that unsupported features are reported.
 func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
-		if _, err := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
+		if _, err := NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
 			t.Errorf("compiling %q succeeded, want an error", s)
 		}
 	}
@@ -291,7 +291,7 @@ func TestPerRouteScripts(t *testing.T) {
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
 		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
 	} {
-		c, err := NewHTTPFilterCompiler(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
+		c, err := NewHTTPCompiler(*f.deps).NewPerRouteConfig(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
 			t.Errorf("compiling %s: %v", route, err)
 			continue
@@ -309,7 +309,7 @@ func TestPerRouteScripts(t *testing.T) {
 // is compiled again, but does not share them with another filter that has the
 // same script.
 func TestGlobalsSurviveRecompile(t *testing.T) {
-	c := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats()})
+	c := NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats()})
 	var filters []filter.HTTPFilter
 	var counts string
 	for _, name := range []string{"a", "a", "b"} {
@@ -317,7 +317,7 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 			scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
-		filters, counts = append(filters, f), counts+x.TakePendingLocalReply().Body
+		filters, counts = append(filters, f), counts+x.TakeReply().Body
 	}
 	if shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript; !shared ||
 		counts != "121" {

@@ -17,32 +17,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A scriptInvocation is one invocation of envoy_on_request or
-// envoy_on_response.
-type scriptInvocation struct {
+// A invocation is one invocation of envoy_on_request or envoy_on_response.
+type invocation struct {
 	luaFilter     *httpFilter
 	exchange      *filter.Exchange
 	head          *message.Head
 	filterContext *structpb.Struct // returned by handle:filterContext()
-	luaState      *luaStateWithScript
+	luaState      *scriptState
 	luaThread     *vm.Thread
 
 	isResponse     bool
 	headersChanged bool
-	changesLength  bool                     // the script has set or removed content-length
-	abortAction    filter.FilterChainAction // set together with errRequestEnded
-	body           *bodyBuffer              // nil until the script calls body
+	changesLength  bool          // the script has set or removed content-length
+	abortAction    filter.Action // set together with errRequestEnded
+	body           *bodyBuffer   // nil until the script calls body
 	// bodyStream is nil until the script waits for chunks or trailers.
 	bodyStream *bodyStream
-	// deferredMetadataWrites is set once the headers have been forwarded. From
-	// then on, x and head are copies.
-	deferredMetadataWrites *deferredMetadataWrites
+	// pendingMetadata is set once the headers have been forwarded. From then
+	// on, x and head are copies.
+	pendingMetadata *pendingMetadata
 
 	// bytesAddedToRequest is the number of bytes that the script has added to
-	// the request. bytesUsedPerMetadataEntry holds the part of that total for
-	// each metadata or filter state key.
-	bytesAddedToRequest       int
-	bytesUsedPerMetadataEntry map[requestStateKey]int
+	// the request. metadataBytes holds the part of that total for each metadata
+	// or filter state key.
+	bytesAddedToRequest int
+	metadataBytes       map[requestStateKey]int
 
 	// Nearly every script uses these two objects, so they share the call's
 	// allocation.
@@ -50,14 +49,14 @@ type scriptInvocation struct {
 	headersVisibleToScript            headerView
 }
 
-const scriptInvocationSizeBytes = int(unsafe.Sizeof(scriptInvocation{}))
+const scriptInvocationSizeBytes = int(unsafe.Sizeof(invocation{}))
 
 // errRequestEnded aborts a script whose request has ended, because it has a
 // local reply or the client has disconnected.
 var errRequestEnded = errors.New("the request has ended")
 
 // abortWith aborts the script and makes the filter return the action a.
-func (c *scriptInvocation) abortWith(a filter.FilterChainAction) {
+func (c *invocation) abortWith(a filter.Action) {
 	c.abortAction = a
 	vm.AbortScript(errRequestEnded)
 }
@@ -68,7 +67,7 @@ func abortScriptf(format string, args ...any) { vm.AbortScript(fmt.Errorf(format
 
 // run runs the script until it returns or waits for a part of the body, and
 // returns the filter's action.
-func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
+func (c *invocation) run(p *loadedScript) filter.Action {
 	x := c.exchange
 	c.luaFilter.executions.Inc()
 	s, err := p.lockLuaState(x.Conn)
@@ -95,7 +94,7 @@ func (c *scriptInvocation) run(p *loadedScript) filter.FilterChainAction {
 // invocation's error, or nil. If the script's global variables have exceeded
 // their memory limit, they are reset and a warning is logged. The request still
 // continues, because its script has already finished.
-func (c *scriptInvocation) closeLuaThread(err error) {
+func (c *invocation) closeLuaThread(err error) {
 	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
 		c.luaFilter.errors.Inc()
 		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter",
@@ -103,14 +102,14 @@ func (c *scriptInvocation) closeLuaThread(err error) {
 	}
 }
 
-func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
+func (c *invocation) pushHandlerFunction(t *vm.Thread) {
 	handler := c.luaState.onRequest
 	if c.isResponse {
 		handler = c.luaState.onResponse
 	}
 	t.CountGoMemoryAgainstLimit(scriptInvocationSizeBytes)
 	c.streamHandleObject = vm.Userdata{
-		Data: c, Metatable: c.luaState.getOrCreateMetatable(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
+		Data: c, Metatable: c.luaState.metatable(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
 	}
 	t.Return(handler, c.streamHandleObject.AsLuaValue())
 }
@@ -118,7 +117,7 @@ func (c *scriptInvocation) pushHandlerFunction(t *vm.Thread) {
 // resume runs the Lua script until it finishes or yields. The function push
 // supplies the values to pass to the script. The result waiting is true if the
 // script yielded to wait for more of the body. Any other yield is an error.
-func (c *scriptInvocation) resume(push func(*vm.Thread)) (waiting bool, err error) {
+func (c *invocation) resume(push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.luaThread.Resume(c.luaState.script.timeLimit, push)
 	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
 		return false, errUnexpectedYield
@@ -134,7 +133,7 @@ const scriptBytesExemptFromLimit = 4 << 10
 // applyScriptResult applies the script's changes or its error err to the
 // request, and returns the filter's action. waiting is true if the script is
 // suspended until more of the body arrives.
-func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.FilterChainAction {
+func (c *invocation) applyScriptResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
 		if reply := c.handleError(err); reply != nil {
@@ -143,7 +142,7 @@ func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.Fil
 	}
 	added := c.bytesAddedToRequest
 	if c.body != nil {
-		added -= c.body.replacementSizeOrZero() // SetBody reserves it until it is forwarded
+		added -= c.body.replacementSize() // SetBody reserves it until it is forwarded
 	}
 	// While the script waits, its task accounts for this memory.
 	if added > scriptBytesExemptFromLimit && !waiting && !c.exchange.TryReserveMemory(added) {
@@ -166,23 +165,23 @@ func (c *scriptInvocation) applyScriptResult(err error, waiting bool) filter.Fil
 // nil. A script can keep c alive by storing an object, such as its stream
 // handle, in a global variable. Without this cleanup, the request's memory
 // would stay alive too.
-func (c *scriptInvocation) clearRequestRefs() {
+func (c *invocation) clearRequestRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
 	}
 	c.luaFilter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
-	c.bodyStream, c.deferredMetadataWrites, c.bytesUsedPerMetadataEntry = nil, nil, nil
+	c.bodyStream, c.pendingMetadata, c.metadataBytes = nil, nil, nil
 }
 
 // chargeMemory accounts for n bytes that the script adds to the request.
-func (c *scriptInvocation) chargeMemory(t *vm.Thread, n int) {
+func (c *invocation) chargeMemory(t *vm.Thread, n int) {
 	t.CountGoMemoryAgainstLimit(n)
 	c.bytesAddedToRequest += n
 }
 
 // handleError counts and logs a script's error. It returns a local reply if the
 // request must fail, and nil if the request continues.
-func (c *scriptInvocation) handleError(err error) *filter.Reply {
+func (c *invocation) handleError(err error) *filter.Reply {
 	f := c.luaFilter
 	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.IsUnsupportedFeature) {
 		return new(f.failureReply(err))
@@ -191,7 +190,7 @@ func (c *scriptInvocation) handleError(err error) *filter.Reply {
 	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
 	reason := fmt.Sprintf("the Lua script %s failed: %.300s", f.displayName(), err)
 	record := func(x *filter.Exchange) { x.RecordFailOpen(failures.FilterFailed, reason) }
-	if p := c.deferredMetadataWrites; p != nil {
+	if p := c.pendingMetadata; p != nil {
 		p.add(requestStateKey{isScriptError: true}, record)
 	} else {
 		record(c.exchange)
@@ -209,16 +208,15 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 		return callout.NoMemoryReply(reason)
 	}
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: "Internal Server Error", ResponseCodeDetails: "lua_aborted",
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
 		Cause: failures.FilterFailed, Reason: reason,
 	}
 }
 
-// raiseErrorIfOutOfScope returns c if it is the script invocation that the Lua
-// thread t is running. Otherwise it raises the same Lua error as Envoy. This
-// stops a script from using an API object outside the invocation that created
-// the object.
-func (c *scriptInvocation) raiseErrorIfOutOfScope(t *vm.Thread) *scriptInvocation {
+// checkScope returns c if it is the script invocation that the Lua thread t is
+// running. Otherwise it raises the same Lua error as Envoy. This stops a script
+// from using an API object outside the invocation that created the object.
+func (c *invocation) checkScope(t *vm.Thread) *invocation {
 	if t.HostData() != c {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -227,21 +225,21 @@ func (c *scriptInvocation) raiseErrorIfOutOfScope(t *vm.Thread) *scriptInvocatio
 
 // checkHeadersUnsent raises a Lua error if the headers have already been
 // forwarded. action names the attempted operation in the error message.
-func (c *scriptInvocation) checkHeadersUnsent(t *vm.Thread, action string) {
-	if c.deferredMetadataWrites != nil {
+func (c *invocation) checkHeadersUnsent(t *vm.Thread, action string) {
+	if c.pendingMetadata != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
 }
 
 // respondWithLocalReply implements handle:respond(headers, body).
 func respondWithLocalReply(t *vm.Thread) int {
-	c := getInvocationFromSelfArg(t)
+	c := selfInvocation(t)
 	c.checkHeadersUnsent(t, "call respond()")
 	if c.isResponse {
 		t.Errorf("respond not currently supported in the response path")
 	}
 	r := filter.Reply{
-		ResponseCodeDetails: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
+		Details: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
 		Body: t.OptString(3, ""),
 	}
 	size := 2*len(r.Body) + forEachTableHeader(t, t.CheckTable(2), func(name, value string) {

@@ -10,7 +10,7 @@ import (
 
 // A headerView is a script's view of headers or trailers.
 type headerView struct {
-	call     *scriptInvocation
+	call     *invocation
 	trailers *header.Fields // nil for headers
 	// isRequest is true if envoy_on_response is looking at the request headers.
 	isRequest bool
@@ -22,9 +22,9 @@ const headerOverheadBytes = 96
 
 // headersFromSelfArg returns the HTTP headers that a Lua method call such as
 // headers:get() operates on, and the script invocation that they belong to.
-func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
-	f := getUserdataFromSelfArg[*headerView](t)
-	c := f.call.raiseErrorIfOutOfScope(t)
+func headersFromSelfArg(t *vm.Thread) (*invocation, callout.HeaderView) {
+	f := selfUserdata[*headerView](t)
+	c := f.call.checkScope(t)
 	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
@@ -36,7 +36,7 @@ func headersFromSelfArg(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
 
 // getHeadersForModification is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
-func getHeadersForModification(t *vm.Thread) (*scriptInvocation, callout.HeaderView) {
+func getHeadersForModification(t *vm.Thread) (*invocation, callout.HeaderView) {
 	c, h := headersFromSelfArg(t)
 	if h.Head != nil {
 		c.checkHeadersUnsent(t, "modify the headers")
@@ -143,7 +143,7 @@ func forEachTableHeader(t *vm.Thread, headers *vm.Table, yield func(name, value 
 		}
 		n := headerOverheadBytes + len(name) + len(text)
 		t.CheckTime()
-		t.ChargeTemporaryMemory(n)
+		t.ChargeScratch(n)
 		size += n
 		yield(strings.ToLower(name), text)
 	}

@@ -27,7 +27,7 @@ import (
 func buildWithDefaultBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryBudget) {
 	t.Helper()
 	budget := h2.NewBudget(256 << 20)
-	compiler := NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), MemoryBudget: budget})
+	compiler := NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats(), MemoryBudget: budget})
 	return filtertest.MustCompile(t, compiler, canonicalFilterName, scriptConfig(source)).(*httpFilter), budget
 }
 
@@ -38,7 +38,7 @@ func replyStatus(f *httpFilter, x *filter.Exchange) int {
 	if f.Request(x) == filter.Continue {
 		return 0
 	}
-	return x.TakePendingLocalReply().Status
+	return x.TakeReply().Status
 }
 
 // TestConcurrentBase64OfLargeBodies runs the base64 encoder that scripts

@@ -50,7 +50,7 @@ type outboundCall struct {
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := getInvocationFromSelfArg(t)
+	c := selfInvocation(t)
 	o := &outboundCall{clusters: c.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
@@ -58,14 +58,14 @@ func httpCall(t *vm.Thread) int {
 	size := o.readHeadersArg(t)
 	body := t.OptString(4, "")
 	o.readOptions(t)
-	t.ChargeTemporaryMemory(len(body))
+	t.ChargeScratch(len(body))
 	o.body = []byte(body)
 
 	c.exchange.InjectTrace(o.requestHead)
 	o.requestHead.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
 		o.requestHead.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
-	} else if o.async || c.deferredMetadataWrites != nil {
+	} else if o.async || c.pendingMetadata != nil {
 		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
@@ -142,7 +142,7 @@ func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) 
 // sendAndWait sends the request and pushes the response's headers and body on
 // the Lua stack. As in Envoy, a call that fails gets a synthetic 503 or 504
 // response.
-func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptInvocation) int {
+func (o *outboundCall) sendAndWait(t *vm.Thread, c *invocation) int {
 	defer o.releaseMemory()
 	var head *message.Head
 	var body []byte
@@ -159,7 +159,7 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptInvocation) int {
 		// The cause may be a timeout. The client must not get a response that
 		// the script has not finished processing.
 		c.abortWith(c.exchange.SendLocalReply(filter.Reply{
-			Status: http.StatusGatewayTimeout, ResponseCodeDetails: "lua_aborted", Cause: failures.NoAnswer,
+			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
 			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
 	case errors.Is(err, callout.ErrAborted):

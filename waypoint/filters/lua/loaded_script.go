@@ -48,17 +48,17 @@ func bodyTime(body []byte) time.Duration {
 // that compute for long, see slow_calls.go.
 type loadedScript struct {
 	source                      string
-	filterDeps                  *deps.FilterDependencies
+	filterDeps                  *deps.Deps
 	hasOnRequest, hasOnResponse bool
 	// These are true if the handler replaces body chunks; see rewritesChunks.
 	rewritesRequest, rewritesResponse bool
-	unsupportedFeatureWarnings        []string
+	warnings                          []string
 	timeLimit                         time.Duration // callTimeLimit, except in tests
 	// metricsMemoryBytes is the memory of the script's metrics, limited by
 	// maxStatBytes. It is guarded by scriptStats.mu.
 	metricsMemoryBytes int
 
-	memoryBudget           *scriptMemoryBudget
+	memoryBudget           *memoryBudget
 	seedForPickingLuaState maphash.Seed
 	// luaStates holds the states that connections are bound to, followed by
 	// spareStates more.
@@ -70,31 +70,31 @@ type loadedScript struct {
 // it.
 type lazyLuaState struct {
 	loadMu sync.Mutex
-	state  atomic.Pointer[luaStateWithScript]
+	state  atomic.Pointer[scriptState]
 }
 
 // loadScript loads the Lua script in source. It validates the script by running
 // its top-level code once.
-func loadScript(source string, o *deps.FilterDependencies) (*loadedScript, error) {
+func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	states := min(runtime.GOMAXPROCS(0), maxLuaStates)
 	p := &loadedScript{
 		source: source, filterDeps: o, timeLimit: callTimeLimit,
-		memoryBudget: &scriptMemoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
+		memoryBudget: &memoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
 		luaStates: make([]lazyLuaState, states+spareStates),
 	}
 	p.slowCalls.cpus = make(chan struct{}, max(states-1, 1))
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&scriptMemoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
+	s, err := p.newState(&memoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
 		loadTimeLimit, p.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
 	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
 	p.rewritesRequest, p.rewritesResponse = s.rewritesChunks(s.onRequest), s.rewritesChunks(s.onResponse)
-	runtime.AddCleanup(p, (*scriptMemoryBudget).releaseAll, p.memoryBudget)
+	runtime.AddCleanup(p, (*memoryBudget).releaseAll, p.memoryBudget)
 	return p, nil
 }
 
@@ -103,7 +103,7 @@ func (p *loadedScript) boundStates() int { return len(p.luaStates) - spareStates
 
 // lockLuaState locks and returns the Lua state that serves conn, or another one
 // while a slow call occupies that state.
-func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, error) {
+func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
 	home := &p.luaStates[maphash.Comparable(p.seedForPickingLuaState, conn.RemoteAddr)%uint64(p.boundStates())]
@@ -129,7 +129,7 @@ func (p *loadedScript) lockLuaState(conn *filter.Conn) (*luaStateWithScript, err
 // lockSlot locks and returns the state in slot, and creates it if necessary. If a
 // slow call occupies the state, lockSlot instead returns a channel that is closed
 // when that call ends.
-func (p *loadedScript) lockSlot(slot *lazyLuaState) (*luaStateWithScript, <-chan struct{}, error) {
+func (p *loadedScript) lockSlot(slot *lazyLuaState) (*scriptState, <-chan struct{}, error) {
 	for {
 		s := slot.state.Load()
 		if s == nil {
@@ -141,7 +141,7 @@ func (p *loadedScript) lockSlot(slot *lazyLuaState) (*luaStateWithScript, <-chan
 		if done := s.lock.lockUnlessSlow(); done != nil {
 			return nil, done, nil
 		}
-		if !s.isClosedToNewCalls {
+		if !s.closing {
 			return s, nil, nil
 		}
 		s.Unlock()
@@ -169,12 +169,11 @@ func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {
 		problem = method + " is not supported: " + unsupportedMethods[method]
 	}
-	if problem == "" || len(p.unsupportedFeatureWarnings) == maxNotes {
+	if problem == "" || len(p.warnings) == maxNotes {
 		return
 	}
-	if note := fmt.Sprintf("script line %d: %s", r.Line,
-		problem); !slices.Contains(p.unsupportedFeatureWarnings, note) {
-		p.unsupportedFeatureWarnings = append(p.unsupportedFeatureWarnings, note)
+	if note := fmt.Sprintf("script line %d: %s", r.Line, problem); !slices.Contains(p.warnings, note) {
+		p.warnings = append(p.warnings, note)
 	}
 }
 

@@ -33,7 +33,7 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 		f, log := buildFilter(t, scriptConfig(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
-		if got := x.TakePendingLocalReply().Body; got != want {
+		if got := x.TakeReply().Body; got != want {
 			t.Errorf("evaluating %s\n got %q\nwant %q %s", expression, got, want, log)
 		}
 	}
@@ -58,7 +58,7 @@ func FuzzText(f *testing.F) {
 		log.Reset()
 		x := filtertest.New("GET", "/", "a: "+a, "b: "+b)
 		lua.Request(x)
-		if reason := x.TakePendingLocalReply().Reason; strings.Contains(reason, vm.ErrInternal.Error()) {
+		if reason := x.TakeReply().Reason; strings.Contains(reason, vm.ErrInternal.Error()) {
 			t.Errorf("the script caused an internal error: %v", reason)
 		}
 	})

@@ -6,9 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// A scriptMemoryBudget reserves the memory of one script from the proxy's
-// budget. It implements [vm.Budget] and is safe for concurrent use.
-type scriptMemoryBudget struct {
+// A memoryBudget reserves the memory of one script from the proxy's budget. It
+// implements [vm.Budget] and is safe for concurrent use.
+type memoryBudget struct {
 	budget *h2.MemoryBudget // may be nil
 	// If checkLimitsWithoutReserving is true, the limits apply but nothing is
 	// reserved from budget.
@@ -20,7 +20,7 @@ type scriptMemoryBudget struct {
 // proxy has no memory limit.
 const defaultMemoryCapacity = 128 << 20
 
-func (a *scriptMemoryBudget) maxReservableBytes() int64 {
+func (a *memoryBudget) maxReservableBytes() int64 {
 	if a.budget == nil {
 		return defaultMemoryCapacity
 	}
@@ -30,18 +30,18 @@ func (a *scriptMemoryBudget) maxReservableBytes() int64 {
 // maxScriptBytes returns the memory limit for one Lua script, in bytes. The
 // limit is three quarters of the memory that all filters share, so that the
 // filters of other Services always have a quarter left.
-func (a *scriptMemoryBudget) maxScriptBytes() int64 { return a.maxReservableBytes() / 4 * 3 }
+func (a *memoryBudget) maxScriptBytes() int64 { return a.maxReservableBytes() / 4 * 3 }
 
 // maxGlobalsBytes returns how many bytes of global variables one Lua
 // interpreter may keep between requests. A script runs in several interpreters,
 // and states is their number. The limit is stricter than
-// [scriptMemoryBudget.maxScriptBytes], so that a script that leaks memory
-// cannot permanently starve other scripts.
-func (a *scriptMemoryBudget) maxGlobalsBytes(states int) int {
+// [memoryBudget.maxScriptBytes], so that a script that leaks memory cannot
+// permanently starve other scripts.
+func (a *memoryBudget) maxGlobalsBytes(states int) int {
 	return max(int(a.maxReservableBytes())/2/states, 1<<20)
 }
 
-func (a *scriptMemoryBudget) Reserve(n int) bool {
+func (a *memoryBudget) Reserve(n int) bool {
 	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() ||
 		!a.checkLimitsWithoutReserving && !a.budget.TryReserve(int64(n)) {
 		a.reservedBytes.Add(-int64(n))
@@ -50,7 +50,7 @@ func (a *scriptMemoryBudget) Reserve(n int) bool {
 	return true
 }
 
-func (a *scriptMemoryBudget) Release(n int) {
+func (a *memoryBudget) Release(n int) {
 	a.reservedBytes.Add(-int64(n))
 	if !a.checkLimitsWithoutReserving {
 		a.budget.Release(int64(n))
@@ -59,4 +59,4 @@ func (a *scriptMemoryBudget) Release(n int) {
 
 // releaseAll returns all reserved memory to the budget. It is called when the
 // configuration no longer uses the script.
-func (a *scriptMemoryBudget) releaseAll() { a.Release(int(a.reservedBytes.Load())) }
+func (a *memoryBudget) releaseAll() { a.Release(int(a.reservedBytes.Load())) }

@@ -62,7 +62,7 @@ func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	if depth > maxMetadataNesting {
 		abortScriptf("metadata is nested more than %d levels deep", maxMetadataNesting)
 	}
-	c.countAgainstScriptLimits(valueOverheadBytes)
+	c.charge(valueOverheadBytes)
 	switch v.Kind() {
 	case vm.KindNil:
 		return structpb.NewNullValue()
@@ -89,7 +89,7 @@ func (c *metadataConverter) convertTable(table *vm.Table, depth int) *structpb.V
 		return structpb.NewListValue(list)
 	}
 	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	c.countAgainstScriptLimits(2 * valueOverheadBytes) // the map
+	c.charge(2 * valueOverheadBytes) // the map
 	for key, v := c.thread.NextTableEntry(table,
 		vm.Value{}); !key.IsNil(); key, v = c.thread.NextTableEntry(table, key) {
 		out.Fields[c.convertString(key)] = c.convert(v, depth)
@@ -102,12 +102,12 @@ func (c *metadataConverter) convertString(v vm.Value) string {
 	if !ok {
 		c.thread.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
 	}
-	c.countAgainstScriptLimits(len(text))
+	c.charge(len(text))
 	return text
 }
 
-func (c *metadataConverter) countAgainstScriptLimits(bytes int) {
+func (c *metadataConverter) charge(bytes int) {
 	c.thread.CheckTime()
-	c.thread.ChargeTemporaryMemory(bytes)
+	c.thread.ChargeScratch(bytes)
 	c.resultBytes += bytes
 }

@@ -25,7 +25,7 @@ import (
 func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.MemoryBudget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
-	f := filtertest.MustCompile(t, NewHTTPFilterCompiler(deps.FilterDependencies{Stats: metrics.NewStats(), MemoryBudget: budget}),
+	f := filtertest.MustCompile(t, NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats(), MemoryBudget: budget}),
 		canonicalFilterName,
 		scriptConfig(source)).(*httpFilter)
 	f.defaultScript.timeLimit = 500 * time.Millisecond
@@ -74,14 +74,14 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 				f.defaultScript.timeLimit = time.Minute // another limit must apply, even on a slow machine
 			}
 			x := filtertest.New("GET", "/")
-			if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
+			if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
 				t.Errorf("Request() = %v with reply %+v, want Stop and status %v", action, reply, status)
 			}
 
 			x = filtertest.New("GET", "/")
 			x.Response = &message.Head{Status: 200}
 			f.Response(x)
-			if reply := x.TakePendingLocalReply(); reply.Status != status {
+			if reply := x.TakeReply(); reply.Status != status {
 				t.Errorf("reply in the response phase = %+v, want status %v", reply, status)
 			}
 
@@ -108,7 +108,7 @@ func TestScriptSettingInvalidOrHugeHeadersFailsRequest(t *testing.T) {
 	} {
 		f, _ := buildWithSmallBudget(t, "function envoy_on_request(h) "+source+" end")
 		x := filtertest.New("GET", "/")
-		if action, reply := f.Request(x), x.TakePendingLocalReply(); action != filter.Stop || reply.Status != status {
+		if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
 			t.Errorf("%s: Request() = %v with reply %+v, want Stop and status %v", source, action, reply, status)
 		}
 	}
@@ -126,7 +126,7 @@ func TestScriptCanScanLargeBody(t *testing.T) {
 	end`)
 	f.defaultScript.timeLimit = callTimeLimit
 	x := newPOST(append(bytes.Repeat([]byte("a"), 900_000), '!'))
-	if f.Request(x); x.TakePendingLocalReply().Status != 403 {
+	if f.Request(x); x.TakeReply().Status != 403 {
 		t.Error("the guard did not deny the request")
 	}
 }
@@ -137,7 +137,7 @@ func TestSparseLuaTablesFitInSmallMemoryBudget(t *testing.T) {
 		for i = 1, 40 do local seen = {}; seen[1000000] = true; all[i] = seen end
 	end`)
 	if x := filtertest.New("GET", "/"); f.Request(x) != filter.Continue || f.errors.Value() != 0 {
-		t.Errorf("Request() replied %+v, want Continue without errors", x.TakePendingLocalReply())
+		t.Errorf("Request() replied %+v, want Continue without errors", x.TakeReply())
 	}
 }
 
@@ -156,9 +156,9 @@ func TestAddedDataCountsAgainstMemoryBudget(t *testing.T) {
 		t.Errorf("%d bytes are reserved with a body of %d, want only the metadata's 100,000", n, len(life.ReplacedBody))
 	}
 	x = newPOST([]byte("a"))
-	filtertest.GetFakeCallbacks(x).MemoryBudgetExhausted = true
+	filtertest.GetFakeCallbacks(x).OutOfMemory = true
 	f.Request(x)
-	if got := x.TakePendingLocalReply().Status; got != 503 {
+	if got := x.TakeReply().Status; got != 503 {
 		t.Errorf("a request got the reply %d without memory, want 503", got)
 	}
 }
@@ -240,7 +240,7 @@ func TestGlobalsSurviveExceededLimit(t *testing.T) {
 	end`)
 	for _, want := range []string{"Internal Server Error", "overload", "3"} {
 		x := filtertest.New("GET", "/")
-		if f.Request(x); x.TakePendingLocalReply().Body != want {
+		if f.Request(x); x.TakeReply().Body != want {
 			t.Errorf("the reply is not %q", want)
 		}
 	}
@@ -293,7 +293,7 @@ func TestWaitingRequestDoesNotBlockLuaState(t *testing.T) {
 	f.Request(filtertest.New("GET", "/"))
 	close(life.unblockRead)
 	wg.Wait()
-	if got := x.TakePendingLocalReply().Body; !strings.Contains(got, "outside of proper scope") {
+	if got := x.TakeReply().Body; !strings.Contains(got, "outside of proper scope") {
 		t.Errorf(`reply body = %q, want "outside of proper scope"`, got)
 	}
 }

@@ -10,23 +10,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// A luaStateWithScript is a Lua state that has loaded a script. The lock of the
+// A scriptState is a Lua state that has loaded a script. The lock of the
 // embedded [vm.State] guards all fields.
-type luaStateWithScript struct {
+type scriptState struct {
 	*vm.State
 	lock                  stateLock // the vm.State's Locker
 	script                *loadedScript
 	onRequest, onResponse vm.Value
 	classMetatables       [objectClassCount]*vm.Table // metatables, created on first use
 	openThreadCount       int
-	isClosedToNewCalls    bool
+	closing               bool
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
 func (p *loadedScript) newState(
-	memory *scriptMemoryBudget, limit time.Duration, observe func(vm.UndeclaredReference),
-) (*luaStateWithScript, error) {
-	s := &luaStateWithScript{State: vm.New(memory), script: p}
+	memory *memoryBudget, limit time.Duration, observe func(vm.UndeclaredReference),
+) (*scriptState, error) {
+	s := &scriptState{State: vm.New(memory), script: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
 	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
@@ -39,8 +39,7 @@ func (p *loadedScript) newState(
 		err = errUnexpectedYield
 	}
 	// As in Envoy, assigning to these globals later has no effect.
-	s.onRequest, s.onResponse = s.lookUpAndRetainGlobalFunc("envoy_on_request"),
-		s.lookUpAndRetainGlobalFunc("envoy_on_response")
+	s.onRequest, s.onResponse = s.retainGlobal("envoy_on_request"), s.retainGlobal("envoy_on_response")
 	if retained := s.closeLuaThread(task, err); err == nil {
 		err = retained
 	}
@@ -55,16 +54,16 @@ func (p *loadedScript) newState(
 
 // rewritesChunks reports whether handler evidently replaces streamed body
 // chunks: it can call setBytes, and cannot get a buffer from body().
-func (s *luaStateWithScript) rewritesChunks(handler vm.Value) bool {
+func (s *scriptState) rewritesChunks(handler vm.Value) bool {
 	names := s.ReachableNames(handler)
 	return names["setBytes"] && !names["body"]
 }
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
-// lookUpAndRetainGlobalFunc returns the global function with the given name and
-// keeps it reachable. It returns Lua's nil if there is no such function.
-func (s *luaStateWithScript) lookUpAndRetainGlobalFunc(name string) vm.Value {
+// retainGlobal returns the global function with the given name and keeps it
+// reachable. It returns Lua's nil if there is no such function.
+func (s *scriptState) retainGlobal(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
 		return vm.Value{}
@@ -73,7 +72,7 @@ func (s *luaStateWithScript) lookUpAndRetainGlobalFunc(name string) vm.Value {
 	return v
 }
 
-func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
+func (s *scriptState) startLuaThread(c *invocation) *vm.Thread {
 	s.openThreadCount++
 	return s.NewRootThread(c)
 }
@@ -82,23 +81,23 @@ func (s *luaStateWithScript) startLuaThread(c *scriptInvocation) *vm.Thread {
 // script. err is the invocation's error, or nil. If the script's global
 // variables now exceed their memory limit, closeLuaThread returns an error, and
 // the interpreter s accepts no further invocations.
-func (s *luaStateWithScript) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
+func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
 	p := s.script
-	if limit := p.memoryBudget.maxGlobalsBytes(p.boundStates()); !s.isClosedToNewCalls && s.GlobalsExceedBytes(limit) {
+	if limit := p.memoryBudget.maxGlobalsBytes(p.boundStates()); !s.closing && s.GlobalsExceedBytes(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
 	// script's counters by sending a request that exceeds a limit.
-	s.isClosedToNewCalls = s.isClosedToNewCalls || tooLarge != nil || errors.Is(err, vm.ErrInternal)
+	s.closing = s.closing || tooLarge != nil || errors.Is(err, vm.ErrInternal)
 	s.openThreadCount--
 	s.freeIfUnused()
 	return tooLarge
 }
 
 // freeIfUnused releases a state that is closed to new calls and has none left.
-func (s *luaStateWithScript) freeIfUnused() {
-	if s.isClosedToNewCalls && s.openThreadCount == 0 {
+func (s *scriptState) freeIfUnused() {
+	if s.closing && s.openThreadCount == 0 {
 		s.Close()
 		for i := range s.script.luaStates {
 			s.script.luaStates[i].state.CompareAndSwap(s, nil)
@@ -107,14 +106,14 @@ func (s *luaStateWithScript) freeIfUnused() {
 }
 
 // log writes a message of the script to the proxy's log.
-func (s *luaStateWithScript) log(t *vm.Thread, level slog.Level, text string) {
+func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
 	log := s.script.filterDeps.Log
 	if !log.Enabled(context.Background(), level) {
 		return
 	}
-	t.ChargeTemporaryMemory(3 * len(text)) // for formatting
+	t.ChargeScratch(3 * len(text)) // for formatting
 	name := canonicalFilterName
-	if c := t.HostData().(*scriptInvocation); c != nil {
+	if c := t.HostData().(*invocation); c != nil {
 		name = c.luaFilter.Name()
 	}
 	log.Log(context.Background(), level, "script log: "+text, "filter", name)

@@ -66,13 +66,13 @@ type histogram struct{ sum, count *metrics.Counter }
 // statsMethods returns the methods of handle:stats().
 func statsMethods() vm.NativeFuncsByName {
 	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
-		s := getUserdataFromSelfArg[*scriptStats](t)
+		s := selfUserdata[*scriptStats](t)
 		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
 	return vm.NativeFuncsByName{
 		"counter": func(t *vm.Thread) int { return runningScriptCall(t).pushObject(t, counterClass, counter(t, "")) },
 		"gauge": func(t *vm.Thread) int {
-			s := getUserdataFromSelfArg[*scriptStats](t)
+			s := selfUserdata[*scriptStats](t)
 			return runningScriptCall(t).pushObject(t, gaugeClass,
 				s.registry.Gauge(s.register(t, t.CheckString(2), true)))
 		},
@@ -99,7 +99,7 @@ func metricDeltaArg(t *vm.Thread) int64 {
 }
 
 func counterMethods() vm.NativeFuncsByName {
-	of := getUserdataFromSelfArg[*metrics.Counter]
+	of := selfUserdata[*metrics.Counter]
 	return vm.NativeFuncsByName{
 		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
 		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
@@ -108,7 +108,7 @@ func counterMethods() vm.NativeFuncsByName {
 }
 
 func gaugeMethods() vm.NativeFuncsByName {
-	of := getUserdataFromSelfArg[*metrics.Gauge]
+	of := selfUserdata[*metrics.Gauge]
 	return vm.NativeFuncsByName{
 		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
 		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
@@ -121,7 +121,7 @@ func gaugeMethods() vm.NativeFuncsByName {
 
 func histogramMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{"recordValue": func(t *vm.Thread) int {
-		h := getUserdataFromSelfArg[histogram](t)
+		h := selfUserdata[histogram](t)
 		h.sum.Add(uint64(metricDeltaArg(t)))
 		h.count.Inc()
 		return 0

@@ -109,7 +109,7 @@ func (p *loadedScript) retireSpareStates() {
 	for i := p.boundStates(); i < len(p.luaStates) && p.slowCalls.count.Load() == 0; i++ {
 		if s := p.luaStates[i].state.Load(); s != nil {
 			s.Lock()
-			s.isClosedToNewCalls = true
+			s.closing = true
 			s.freeIfUnused()
 			s.Unlock()
 		}

@@ -11,7 +11,7 @@ import (
 
 // metadataMethods returns the Lua methods of a read-only metadata object.
 func metadataMethods() vm.NativeFuncsByName {
-	of := getUserdataFromSelfArg[*structpb.Struct]
+	of := selfUserdata[*structpb.Struct]
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
 			return t.Return(metadataValueToLua(t, of(t).GetFields()[t.CheckString(2)]))
@@ -23,7 +23,7 @@ func metadataMethods() vm.NativeFuncsByName {
 func routeMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"metadata": func(t *vm.Thread) int {
-			return runningScriptCall(t).pushObject(t, metadataClass, getUserdataFromSelfArg[*structpb.Struct](t))
+			return runningScriptCall(t).pushObject(t, metadataClass, selfUserdata[*structpb.Struct](t))
 		},
 	}
 }
@@ -37,20 +37,20 @@ func dynamicMetadataMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
 			return t.Return(structToLua(t,
-				getInvocationFromSelfArg(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
+				selfInvocation(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := getInvocationFromSelfArg(t), t.CheckString(2), t.CheckString(3)
+			c, namespace, key := selfInvocation(t), t.CheckString(2), t.CheckString(3)
 			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
-			c.setMetadataOrFilterState(t, requestStateKey{namespace: namespace, key: key},
+			c.setEntry(t, requestStateKey{namespace: namespace, key: key},
 				converter.resultBytes, func(x *filter.Exchange) {
 					x.Metadata.Set(namespace, key, v)
 				})
 			return 0
 		},
 		"__pairs": func(t *vm.Thread) int {
-			return pushStructIterator(t, metadataToStruct(&getInvocationFromSelfArg(t).exchange.Metadata))
+			return pushStructIterator(t, metadataToStruct(&selfInvocation(t).exchange.Metadata))
 		},
 	}
 }
@@ -68,7 +68,7 @@ func metadataToStruct(m *filter.DynamicMetadata) *structpb.Struct {
 func streamInfoMethods() vm.NativeFuncsByName {
 	text := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			return t.Return(t.String(of(getInvocationFromSelfArg(t).exchange)))
+			return t.Return(t.String(of(selfInvocation(t).exchange)))
 		}
 	}
 	return vm.NativeFuncsByName{
@@ -86,9 +86,9 @@ func streamInfoMethods() vm.NativeFuncsByName {
 
 		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.LocalAddr.String() }),
 		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
-		"dynamicMetadata":               newMethodReturningAPIObject(dynamicMetadataClass),
-		"downstreamSslConnection":       newMethodReturningAPIObject(sslClass),
-		"filterState":                   newMethodReturningAPIObject(filterStateClass),
+		"dynamicMetadata":               objectMethod(dynamicMetadataClass),
+		"downstreamSslConnection":       objectMethod(sslClass),
+		"filterState":                   objectMethod(filterStateClass),
 		"dynamicTypedMetadata":          noopMethod,
 		"drainConnectionUponCompletion": noopMethod,
 	}
@@ -97,18 +97,18 @@ func streamInfoMethods() vm.NativeFuncsByName {
 func filterStateMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			v, ok := c.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := getInvocationFromSelfArg(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c, key, factory, value := selfInvocation(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
-			c.setMetadataOrFilterState(t, requestStateKey{isFilterStateKey: true, key: key}, len(value),
+			c.setEntry(t, requestStateKey{isFilterStateKey: true, key: key}, len(value),
 				func(x *filter.Exchange) {
-					x.State.Set(key, value, filter.NotSharedWithUpstream)
+					x.State.Set(key, value, filter.NotShared)
 				})
 			return 0
 		},
@@ -117,14 +117,14 @@ func filterStateMethods() vm.NativeFuncsByName {
 
 func connectionMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
-		"ssl": newMethodReturningAPIObject(sslClass), "streamInfo": newMethodReturningAPIObject(streamInfoClass),
+		"ssl": objectMethod(sslClass), "streamInfo": objectMethod(streamInfoClass),
 	}
 }
 
 func connectionInfoMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := getInvocationFromSelfArg(t)
+			c := selfInvocation(t)
 			return c.pushObject(t, metadataClass, metadataToStruct(&c.exchange.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
@@ -138,7 +138,7 @@ func sslMethods() vm.NativeFuncsByName {
 	list := func(of func(x *filter.Exchange) string) vm.NativeFunc {
 		return func(t *vm.Thread) int {
 			names := t.NewTable(1, 0)
-			if name := of(getInvocationFromSelfArg(t).exchange); name != "" {
+			if name := of(selfInvocation(t).exchange); name != "" {
 				t.Append(names, t.String(name))
 			}
 			return t.Return(names.Value())
@@ -148,7 +148,7 @@ func sslMethods() vm.NativeFuncsByName {
 	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
 	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
 	authenticated := func(t *vm.Thread) int {
-		return t.Return(vm.Bool(getInvocationFromSelfArg(t).exchange.Record.PeerPrincipal != ""))
+		return t.Return(vm.Bool(selfInvocation(t).exchange.Record.PeerPrincipal != ""))
 	}
 	return vm.NativeFuncsByName{
 		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),

@@ -28,14 +28,14 @@ func (*bodyStreamCallbacks) OnAbort(func()) bool    { return true }
 
 func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 	for name, value := range d.traceHeaders.Lines {
-		request.Fields.SetByLowercaseName(name, value)
+		request.Fields.SetByName(name, value)
 	}
 }
 
 // detachFromRequest replaces the script invocation's [filter.Exchange] and
 // headers with copies, so that the script can keep running outside the
 // request's goroutine.
-func (c *scriptInvocation) detachFromRequest() {
+func (c *invocation) detachFromRequest() {
 	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.matchedRoute, d.cluster = x.Route()
 	x.InjectTrace(traced)
@@ -52,12 +52,12 @@ func (c *scriptInvocation) detachFromRequest() {
 	head := &message.Head{}
 	head.CopyFrom(c.head)
 
-	c.deferredMetadataWrites, _ = x.FilterPrivateData(c.luaFilter).(*deferredMetadataWrites)
-	if c.deferredMetadataWrites == nil {
-		c.deferredMetadataWrites = &deferredMetadataWrites{
+	c.pendingMetadata, _ = x.PrivateData(c.luaFilter).(*pendingMetadata)
+	if c.pendingMetadata == nil {
+		c.pendingMetadata = &pendingMetadata{
 			changes: map[requestStateKey]func(*filter.Exchange){},
 		}
-		x.SetFilterPrivateData(c.luaFilter, c.deferredMetadataWrites)
+		x.SetPrivateData(c.luaFilter, c.pendingMetadata)
 	}
 	c.exchange, c.head = clone, head
 }
@@ -70,40 +70,38 @@ type requestStateKey struct {
 	namespace, key   string
 }
 
-// deferredMetadataWrites queues the changes that a Lua script makes to dynamic
+// pendingMetadata queues the changes that a Lua script makes to dynamic
 // metadata and filter state while a body is streaming. At that time, the script
 // works on a copy of the request's state. The proxy applies the queued changes
 // to the real request when the response arrives, and again when the request
 // ends.
-type deferredMetadataWrites struct {
+type pendingMetadata struct {
 	mu      sync.Mutex
 	changes map[requestStateKey]func(*filter.Exchange)
 }
 
-// setMetadataOrFilterState sets one entry of dynamic metadata or filter state
-// for a Lua script. The function apply performs the write, and size is the
-// number of bytes to count against the script's memory limit.
+// setEntry sets one entry of dynamic metadata or filter state for a Lua script.
+// The function apply performs the write, and size is the number of bytes to
+// count against the script's memory limit.
 //
 // While a body is streaming, the script works on a copy of the request's state.
 // In that case apply is also queued, to run later on the real request.
-func (c *scriptInvocation) setMetadataOrFilterState(
-	t *vm.Thread, key requestStateKey, size int, apply func(*filter.Exchange),
-) {
+func (c *invocation) setEntry(t *vm.Thread, key requestStateKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	c.chargeMemory(t, size-c.bytesUsedPerMetadataEntry[key])
-	if c.bytesUsedPerMetadataEntry == nil {
-		c.bytesUsedPerMetadataEntry = map[requestStateKey]int{}
+	c.chargeMemory(t, size-c.metadataBytes[key])
+	if c.metadataBytes == nil {
+		c.metadataBytes = map[requestStateKey]int{}
 	}
-	c.bytesUsedPerMetadataEntry[key] = size
+	c.metadataBytes[key] = size
 	apply(c.exchange)
-	if p := c.deferredMetadataWrites; p != nil {
+	if p := c.pendingMetadata; p != nil {
 		p.add(key, apply)
 	}
 }
 
 // add queues a change, replacing any earlier one for key.
-func (p *deferredMetadataWrites) add(key requestStateKey, apply func(*filter.Exchange)) {
+func (p *pendingMetadata) add(key requestStateKey, apply func(*filter.Exchange)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.changes[key] = apply
@@ -113,7 +111,7 @@ func (p *deferredMetadataWrites) add(key requestStateKey, apply func(*filter.Exc
 // script has written while the body was streaming. It must be called on the
 // request's goroutine.
 func (f *httpFilter) applyPendingMetadata(x *filter.Exchange) {
-	p, ok := x.FilterPrivateData(f).(*deferredMetadataWrites)
+	p, ok := x.PrivateData(f).(*pendingMetadata)
 	if !ok {
 		return
 	}

@@ -22,10 +22,10 @@ import (
 // network filter from its xDS configuration.
 func NewNetworkFilterCompiler() filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *mongov3.MongoProxy) (filter.NetworkFilter, error) {
 			f := &filter.Noop{
-				ConfiguredFilterName: name,
-				ConfigWarningList:    []string{"stat_prefix: MongoDB commands are not counted"},
+				Named:             name,
+				ConfigWarningList: []string{"stat_prefix: MongoDB commands are not counted"},
 			}
 			for field, isSet := range map[string]bool{
 				"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,

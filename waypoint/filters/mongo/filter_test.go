@@ -15,7 +15,7 @@ func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
 	if d := f.Connect(New("GET", "/").Conn); d != nil {
 		t.Errorf("Connect() = %+v, want no denial", d)
 	}
-	if n := IgnoredSettingWarnings(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
+	if n := Warnings(f); len(n) != 2 || n[1] != "emit_dynamic_metadata: not supported" {
 		t.Errorf("warnings = %q, want two, the second about emit_dynamic_metadata", n)
 	}
 }

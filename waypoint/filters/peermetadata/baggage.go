@@ -115,9 +115,9 @@ func workloadKindFromOwner(owner, workload string) string {
 // A baggageCache caches parsed baggage headers, so that equal headers yield the
 // same *telemetry.Peer. Metrics use that pointer as a key.
 type baggageCache struct {
-	mu                   sync.RWMutex
-	peersByBaggageHeader map[string]*telemetry.Peer
-	totalKeyBytes        int
+	mu            sync.RWMutex
+	peers         map[string]*telemetry.Peer
+	totalKeyBytes int
 }
 
 // maxCacheBytes limits the total length of the keys in a [baggageCache]. It
@@ -127,7 +127,7 @@ const maxCacheBytes = 2 << 20
 
 func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	p.mu.RLock()
-	peer, ok := p.peersByBaggageHeader[baggage]
+	peer, ok := p.peers[baggage]
 	p.mu.RUnlock()
 	if ok {
 		return peer
@@ -136,12 +136,12 @@ func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	peer = ParseBaggage(baggage)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if existing, ok := p.peersByBaggageHeader[baggage]; ok {
+	if existing, ok := p.peers[baggage]; ok {
 		return existing
 	}
-	if p.totalKeyBytes += len(baggage); p.peersByBaggageHeader == nil || p.totalKeyBytes > maxCacheBytes {
-		p.peersByBaggageHeader, p.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
+	if p.totalKeyBytes += len(baggage); p.peers == nil || p.totalKeyBytes > maxCacheBytes {
+		p.peers, p.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
 	}
-	p.peersByBaggageHeader[baggage] = peer
+	p.peers[baggage] = peer
 	return peer
 }

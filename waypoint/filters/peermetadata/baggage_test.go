@@ -24,9 +24,9 @@ const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"bagg
 // identifies clients that workload discovery does not know, with the same
 // result as in Istio's proxy.
 func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
-	f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
-	if len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("warnings = %q, want none", IgnoredSettingWarnings(f))
+	f := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
+	if len(Warnings(f)) != 0 {
+		t.Errorf("warnings = %q, want none", Warnings(f))
 	}
 	find := func(remote string, headers ...string) *telemetry.Peer {
 		x := New("CONNECT", "", headers...)
@@ -87,19 +87,19 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 		t.Errorf("baggage\n%s\nwant\n%s", o.LocalBaggageHeader, want)
 	}
 	x := New("GET", "/", "baggage: userId=alice")
-	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
+	MustCompile(t, peermetadata.NewHTTPCompiler(o), "n",
 		ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
 		t.Errorf("request baggage = %q, want %q", v, want)
 	}
 	x.Response = &message.Head{Status: 200}
-	MustCompile(t, peermetadata.NewHTTPFilterCompiler(o), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter).Response(x)
+	MustCompile(t, peermetadata.NewHTTPCompiler(o), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("response baggage = %q, want %q", v, want)
 	}
-	if _, ok := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseHeaderFilter); ok {
+	if _, ok := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
 		t.Error("a filter without local metadata handles responses, want no empty baggage header")
 	}
 }

@@ -61,20 +61,20 @@ type Options struct {
 	LocalBaggageHeader string
 }
 
-// NewHTTPFilterCompiler returns the compiler of the HTTP filter.
-func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler of the HTTP filter.
+func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	cache := &baggageCache{}
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *structpb.Struct) (filter.HTTPFilter, error) {
-		f := &httpFilter{ConfiguredFilterName: name, options: o, baggageCache: cache}
+	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTPFilter, error) {
+		f := &httpFilter{Named: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
-		f.discoveryMethods = r.readPeerExchangeMethods("downstream_discovery", peerMethodWorkloadDiscovery,
+		f.discoveryMethods = r.readMethods("downstream_discovery", peerMethodWorkloadDiscovery,
 			peerMethodBaggage)
-		r.readPeerExchangeMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
-		f.propagateDownstream = len(r.readPeerExchangeMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
+		r.readMethods("upstream_discovery", peerMethodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.readMethods("downstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
-		f.propagateUpstream = len(r.readPeerExchangeMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
+		f.propagateUpstream = len(r.readMethods("upstream_propagation", peerMethodBaggage)) > 0 &&
 			o.LocalBaggageHeader != ""
-		f.sharePeerWithUpstream = r.getFieldAndMarkUsed("shared_with_upstream").GetBoolValue()
+		f.sharePeerWithUpstream = r.takeField("shared_with_upstream").GetBoolValue()
 		f.ConfigWarningList = r.collectWarnings()
 		if f.propagateDownstream {
 			return filterWithResponseBaggage{f}, nil
@@ -86,12 +86,12 @@ func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 // NewMetadataExchangeCompiler returns the compiler of the network filter
 // istio.metadata_exchange.
 func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.NetworkFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *structpb.Struct) (filter.NetworkFilter, error) {
+	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.NetworkFilter, error) {
 		r := configReader{fields: c.GetFields()}
-		r.getFieldAndMarkUsed("protocol")
-		enabled := r.getFieldAndMarkUsed("enable_discovery").GetBoolValue()
+		r.takeField("protocol")
+		enabled := r.takeField("enable_discovery").GetBoolValue()
 		return &networkFilter{
-			ConfiguredFilterName: name, options: o, isWorkloadDiscoveryEnabled: enabled,
+			Named: name, options: o, isWorkloadDiscoveryEnabled: enabled,
 			ConfigWarningList: r.collectWarnings(),
 		}, nil
 	})
@@ -112,7 +112,7 @@ type configReader struct {
 	warnings       []string
 }
 
-func (r *configReader) getFieldAndMarkUsed(name string) *structpb.Value {
+func (r *configReader) takeField(name string) *structpb.Value {
 	camel := camelCase(name)
 	r.consumedFields = append(r.consumedFields, name, camel)
 	if v := r.fields[name]; v != nil {
@@ -121,12 +121,12 @@ func (r *configReader) getFieldAndMarkUsed(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// readPeerExchangeMethods reads the named list field of the configuration, and
-// returns the methods of peer discovery or propagation that it lists, in order.
-// A method that is not in supportedMethods is skipped and reported as
-// unsupported configuration.
-func (r *configReader) readPeerExchangeMethods(name string, supportedMethods ...string) (list []string) {
-	for i, method := range r.getFieldAndMarkUsed(name).GetListValue().GetValues() {
+// readMethods reads the named list field of the configuration, and returns the
+// methods of peer discovery or propagation that it lists, in order. A method
+// that is not in supportedMethods is skipped and reported as unsupported
+// configuration.
+func (r *configReader) readMethods(name string, supportedMethods ...string) (list []string) {
+	for i, method := range r.takeField(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(supportedMethods, func(k string) bool {
 				return kind == k || kind == camelCase(k)
@@ -161,7 +161,7 @@ func camelCase(name string) string {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	options                                Options
 	baggageCache                           *baggageCache
@@ -172,7 +172,7 @@ type httpFilter struct {
 
 // Request identifies the client's workload and, if configured, adds this
 // proxy's baggage header to the request.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if len(f.discoveryMethods) > 0 {
 		x.Record.Source = f.findPeer(x)
 		// A CONNECT does not share its Conn.
@@ -219,7 +219,7 @@ func (f filterWithResponseBaggage) Response(x *filter.Exchange) {
 }
 
 type networkFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	options                    Options
 	isWorkloadDiscoveryEnabled bool

@@ -55,7 +55,7 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "waypoint_downstream_peer_metadata",
+			f := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "waypoint_downstream_peer_metadata",
 				ParseJSON(t, &structpb.Struct{}, c.config))
 			x := New("GET", "/", c.headers...)
 			x.Conn.RemoteAddr = netip.MustParseAddrPort(c.remote)
@@ -66,8 +66,8 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 			if x.Conn.ClientWorkload != nil {
 				t.Error("Request() set ClientWorkload on a shared connection, want it unset")
 			}
-			if !reflect.DeepEqual(IgnoredSettingWarnings(f), c.notes) {
-				t.Errorf("notes %q, want %q", IgnoredSettingWarnings(f), c.notes)
+			if !reflect.DeepEqual(Warnings(f), c.notes) {
+				t.Errorf("notes %q, want %q", Warnings(f), c.notes)
 			}
 		})
 	}
@@ -82,7 +82,7 @@ func TestSharedWithUpstreamPassesPeerMetadataIntoTunnel(t *testing.T) {
 		downstreamConfig: webWorkloadPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,
 	} {
 		x := New("CONNECT", "")
-		MustCompile(t, peermetadata.NewHTTPFilterCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
+		MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n", ParseJSON(t, &structpb.Struct{}, config)).Request(x)
 		if x.Conn.ClientWorkload != want || x.Record.Source != webWorkloadPeer {
 			t.Errorf("%s: tunnel's client = %+v, record's source = %+v, want %v and the web workload",
 				config, x.Conn.ClientWorkload, x.Record.Source, want)
@@ -94,15 +94,14 @@ func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
 	f := MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || c.ClientWorkload != webWorkloadPeer || len(IgnoredSettingWarnings(f)) != 0 {
-		t.Errorf("peer %+v, notes %q, want the web workload and no warnings",
-			c.ClientWorkload, IgnoredSettingWarnings(f))
+	if f.Connect(c) != nil || c.ClientWorkload != webWorkloadPeer || len(Warnings(f)) != 0 {
+		t.Errorf("peer %+v, notes %q, want the web workload and no warnings", c.ClientWorkload, Warnings(f))
 	}
 	f = MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
-	if f.Connect(c) != nil || c.ClientWorkload != nil || len(IgnoredSettingWarnings(f)) != 1 {
+	if f.Connect(c) != nil || c.ClientWorkload != nil || len(Warnings(f)) != 1 {
 		t.Errorf("without enable_discovery: peer %+v, notes %q, want no peer and one warning",
-			c.ClientWorkload, IgnoredSettingWarnings(f))
+			c.ClientWorkload, Warnings(f))
 	}
 }

@@ -52,11 +52,11 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler that builds the global rate limit
-// HTTP filter from its xDS configuration.
-func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler that builds the global rate limit HTTP
+// filter from its xDS configuration.
+func NewHTTPCompiler(deps deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := deps.WithDefaults()
-	out := filter.NewCompiler(func(name filter.ConfiguredFilterName, c *limitv3.RateLimit) (filter.HTTPFilter, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTPFilter, error) {
 		return compileFilter(name, c, o)
 	})
 	return filter.WithPerRouteConfig(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
@@ -66,15 +66,13 @@ func NewHTTPFilterCompiler(deps deps.FilterDependencies) filter.ConfigCompiler[f
 // service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compileFilter(
-	name filter.ConfiguredFilterName, c *limitv3.RateLimit, o *deps.FilterDependencies,
-) (filter.HTTPFilter, error) {
+func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		FilterDependencies: o, ConfiguredFilterName: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
+		Deps: o, Named: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
 		requestType:     c.GetRequestType(),
 		timeout:         xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
-		enabledFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnabled(), callout.HundredPercent),
-		enforcedFraction: callout.ParseRuntimeFractionalPercent(c.GetFilterEnforced(),
+		enabledFraction: callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(),
 			callout.HundredPercent),
 		overLimitStatus:            http.StatusTooManyRequests,
 		errorStatus:                cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
@@ -87,7 +85,7 @@ func compileFilter(
 	if c.GetFailureModeDeny() {
 		f.failureModeDeny = callout.HundredPercent
 	}
-	f.failureModeDeny = callout.ParseRuntimeFractionalPercent(c.GetFailureModeDenyPercent(), f.failureModeDeny)
+	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
 		f.overLimitStatus = int(code)
 	}
@@ -117,18 +115,18 @@ func compileFilter(
 // A routeConfig is a compiled RateLimitPerRoute.
 type routeConfig struct {
 	filter.ConfigWarningList
-	domain               string // if empty, the filter's domain applies
-	rateLimits           []route.RateLimit
-	virtualHostLimitMode route.HostLimitMode
+	domain     string // if empty, the filter's domain applies
+	rateLimits []route.RateLimit
+	vhostMode  route.HostLimitMode
 }
 
-func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.FilterDependencies) (any, error) {
+func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
 	r := &routeConfig{domain: c.GetDomain()}
 	switch c.GetVhRateLimits() {
 	case limitv3.RateLimitPerRoute_INCLUDE:
-		r.virtualHostLimitMode = route.HostLimitsInclude
+		r.vhostMode = route.HostLimitsInclude
 	case limitv3.RateLimitPerRoute_IGNORE:
-		r.virtualHostLimitMode = route.HostLimitsIgnore
+		r.vhostMode = route.HostLimitsIgnore
 	}
 	var err error
 	r.rateLimits, r.ConfigWarningList, err = route.CompileRateLimits(c.GetRateLimits(), o.RouteOptions)
@@ -136,8 +134,8 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.FilterDependencies) (any
 }
 
 type httpFilter struct {
-	*deps.FilterDependencies
-	filter.ConfiguredFilterName
+	*deps.Deps
+	filter.Named
 	filter.ConfigWarningList
 	service *rpc.GRPCService
 	timeout time.Duration // 0 for no timeout
@@ -156,38 +154,38 @@ type httpFilter struct {
 	sendEnvoyRateLimitedHeader, sendXRateLimitHeaders, sendRetryAfter bool
 	metadataNamespace, statPrefix                                     string
 
-	pendingPostRequestRPCs atomic.Int64 // in-flight calls for finished requests
+	pendingReports atomic.Int64 // in-flight calls for finished requests
 }
 
 // A requestState holds the data that the filter keeps for a request until it
 // finishes.
 type requestState struct {
-	responseHeaders              []string // alternating response header names and values
-	hasLimitsAppliedAtRequestEnd bool     // some limits have apply_on_stream_done
+	responseHeaders []string // alternating response header names and values
+	applyOnEnd      bool     // some limits have apply_on_stream_done
 }
 
 // Request calls the rate limit service and applies its decision to the request.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.enabledFraction.ShouldSampleRequest() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
 	q := f.buildQuery(x, false)
 	if q.hasSkippedLimits {
-		x.SetFilterPrivateData(f, &requestState{hasLimitsAppliedAtRequestEnd: true})
+		x.SetPrivateData(f, &requestState{applyOnEnd: true})
 	}
 	if len(q.descriptors) == 0 {
 		return filter.Continue
 	}
 	a, err := f.callService(x, q.toProto(x))
 	if errors.Is(err, callout.ErrAborted) {
-		x.SetFilterPrivateData(f, nil)
+		x.SetPrivateData(f, nil)
 		return filter.Abandon
 	}
 	f.recordCallResult(err)
 	if err != nil {
 		f.incCounter("error", q.upstreamCluster)
 		if f.failureModeDeny.ShouldSampleRequest() {
-			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, ResponseCodeDetails: "rate_limiter_error",
+			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error",
 				ResponseFlag: telemetry.FlagRateLimitServiceError,
 				Cause:        failures.RateLimitService, Reason: err.Error()})
 		}
@@ -212,7 +210,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetFilterPrivateData(f, &requestState{headers, q.hasSkippedLimits})
+		x.SetPrivateData(f, &requestState{headers, q.hasSkippedLimits})
 	}
 	return filter.Continue
 }
@@ -230,22 +228,22 @@ func (f *httpFilter) matchesRequestType(x *filter.Exchange) bool {
 
 func (f *httpFilter) replyOverLimit(
 	x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string,
-) filter.FilterChainAction {
+) filter.Action {
 	headers = append(headers, f.responseHeaders.HeaderPairs(x.Record)...)
 	if f.sendRetryAfter && f.overLimitStatus == http.StatusTooManyRequests {
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
 	return x.SendLocalReply(filter.Reply{
 		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()),
-		ResponseCodeDetails: "request_rate_limited",
-		ResponseFlag:        telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
+		Details:      "request_rate_limited",
+		ResponseFlag: telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
 	})
 }
 
 // Response adds the response headers that resulted from the call to the rate
 // limit service.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	k, ok := x.FilterPrivateData(f).(*requestState)
+	k, ok := x.PrivateData(f).(*requestState)
 	if !ok {
 		return
 	}
@@ -257,9 +255,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish reports the finished request to the service if any of its limits has
 // apply_on_stream_done.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	k, ok := x.FilterPrivateData(f).(*requestState)
-	x.SetFilterPrivateData(f, nil)
-	if ok && k.hasLimitsAppliedAtRequestEnd {
+	k, ok := x.PrivateData(f).(*requestState)
+	x.SetPrivateData(f, nil)
+	if ok && k.applyOnEnd {
 		f.reportStreamDone(x)
 	}
 }

@@ -150,7 +150,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		"closed":                     to("closed", testutil.ClosedAddress(t), compiled.UpstreamHTTP2),
 		"shop":                       to("shop", testutil.ClosedAddress(t), compiled.UpstreamHTTP1),
 	}})
-	w.compiler = NewHTTPFilterCompiler(deps.FilterDependencies{
+	w.compiler = NewHTTPCompiler(deps.Deps{
 		Stats: w.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
 	})
 	return w
@@ -193,12 +193,12 @@ const perUserLimits = `[{"actions":[{"request_headers":{"header_name":"x-user","
 func runFilter(f filter.HTTPFilter, x *filter.Exchange) (*filter.Reply, string) {
 	var r *filter.Reply
 	if f.Request(x) == filter.Stop {
-		reply := x.TakePendingLocalReply()
+		reply := x.TakeReply()
 		r = &reply
 		return r, strings.Join(r.Headers, " ")
 	}
 	x.Response = &message.Head{}
-	f.(filter.ResponseHeaderFilter).Response(x)
+	f.(filter.Responder).Response(x)
 	var list []string
 	for name, value := range x.Response.Fields.Lines {
 		list = append(list, name, value)
@@ -223,7 +223,7 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
 		"response_headers_to_add":[{"key":"x-left","value":"7"},{"key":"content-length","value":"9"}],"dynamic_metadata":{"plan":"gold"}}`)
 	x := w.newRequest(perUserLimits, "x-user: joe")
-	x.State.Set(hitsAddendKey, "4", filter.NotSharedWithUpstream)
+	x.State.Set(hitsAddendKey, "4", filter.NotShared)
 	r, headers := runFilter(f, x)
 	if r != nil || headers != "x-left 7" {
 		t.Errorf(`reply = %+v, headers %s, want none and "x-left 7"`, r, headers)
@@ -262,7 +262,7 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)
 	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
-	if r == nil || r.Status != 429 || r.Body != "slower" || r.ResponseCodeDetails != "request_rate_limited" ||
+	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Fatalf(`reply = %+v, want 429 "slower" with request_rate_limited and the RL flag`, r)
 	}
@@ -314,7 +314,7 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`),
 			w.newRequest(perUserLimits, "x-user: joe"))
 		if r == nil || r.Status != 500 || r.Body != "" || headers != "" ||
-			r.ResponseCodeDetails != "rate_limiter_error" ||
+			r.Details != "rate_limiter_error" ||
 			r.ResponseFlag != telemetry.FlagRateLimitServiceError {
 			t.Errorf("%s: reply = %+v %s, want an empty 500 with rate_limiter_error and the RLSE flag", to, r, headers)
 		}
@@ -338,7 +338,7 @@ func TestCallToHangingServiceTimesOut(t *testing.T) {
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
-		r.ResponseCodeDetails != "rate_limiter_error" {
+		r.Details != "rate_limiter_error" {
 		t.Errorf("reply = %+v, want rate_limiter_error", r)
 	}
 }

@@ -46,7 +46,7 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServi
 	q.domain, q.upstreamCluster = f.domain, clusterName
 	rateLimits, hosts := f.rateLimits, route.HostLimitsFallback
 	if routeConfig, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
-		hosts = routeConfig.virtualHostLimitMode
+		hosts = routeConfig.vhostMode
 		q.domain = cmp.Or(routeConfig.domain, q.domain)
 		if len(routeConfig.rateLimits) > 0 {
 			rateLimits = routeConfig.rateLimits
@@ -141,13 +141,13 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 	if len(query.descriptors) == 0 {
 		return
 	}
-	if f.pendingPostRequestRPCs.Add(1) > maxStreamDoneCalls {
-		f.pendingPostRequestRPCs.Add(-1)
+	if f.pendingReports.Add(1) > maxStreamDoneCalls {
+		f.pendingReports.Add(-1)
 		return
 	}
 	q, timeout := query.toProto(x), cmp.Or(f.timeout, streamDoneTimeout)
 	go func() {
-		defer f.pendingPostRequestRPCs.Add(-1)
+		defer f.pendingReports.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		f.recordCallResult(f.service.Call(ctx, f.Clusters, shouldRateLimitMethod, q,
@@ -156,8 +156,7 @@ func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 }
 
 func (f *httpFilter) recordCallResult(err error) {
-	f.ExternalServiceOutages.RecordCall("the rate limit service", f.service.Cluster,
-		f.failureModeDeny.Numerator > 0, err)
+	f.Outages.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
 // headersToAdd returns the headers that the rate limit service's response adds

@@ -47,7 +47,7 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *DecisionTelemetry, r
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
 func (d *DenialLogger) RecordConn(c *filter.Conn, v *DecisionTelemetry, reason string) {
-	if v.record(&c.LastAuthzDecision, reason); !v.Allowed {
+	if v.record(&c.Authz, reason); !v.Allowed {
 		q := newConnQuery(c)
 		defer q.release()
 		d.logDenial(q, v, reason, nil)

@@ -18,9 +18,9 @@ type decisionCounters struct {
 	allowed, denied *metrics.Counter
 
 	mu sync.RWMutex
-	// countersByResultAndPolicy holds the denied and the allowed counters, by
-	// policy name. As in Envoy, each counter is created on first use.
-	countersByResultAndPolicy [2]map[string]*metrics.Counter
+	// counters holds the denied and the allowed counters, by policy name. As in
+	// Envoy, each counter is created on first use.
+	counters [2]map[string]*metrics.Counter
 }
 
 // newDecisionCounters creates Envoy's "allowed" and "denied" counters for one
@@ -34,7 +34,7 @@ func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *dec
 	c := &decisionCounters{stats: stats, statPrefix: base + prefix, shadowPrefix: shadow}
 	c.allowed, c.denied = stats.EnvoyCounter(c.statPrefix+shadow+"allowed"),
 		stats.EnvoyCounter(c.statPrefix+shadow+"denied")
-	c.countersByResultAndPolicy = [2]map[string]*metrics.Counter{{}, {}}
+	c.counters = [2]map[string]*metrics.Counter{{}, {}}
 	return c
 }
 
@@ -52,7 +52,7 @@ func (c *decisionCounters) countDecision(d *authz.Decision, perPolicy bool) {
 // policyCounter returns the per-policy "allowed" or "denied" counter for the
 // authorization decision d. It creates the counter on first use.
 func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
-	by := c.countersByResultAndPolicy[boolToIndex(d.Allowed)]
+	by := c.counters[boolToIndex(d.Allowed)]
 	c.mu.RLock()
 	counter := by[d.Policy]
 	c.mu.RUnlock()

@@ -62,7 +62,7 @@ func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 				l.DenialLogger.RecordRequest(x, v, c.reason)
 			} else {
 				l.DenialLogger.RecordConn(x.Conn, v, c.reason)
-				a = &x.Conn.LastAuthzDecision
+				a = &x.Conn.Authz
 			}
 			record, line := "", ""
 			if a.Verdict != nil {
@@ -145,12 +145,12 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
 				t.Errorf("%s %s: log = %q, want a line = %v", namespace, config, lines, c.logged)
 			}
-			if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
+			if got := f.(filter.PolicyHolder).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {
 				t.Errorf("%s %s: AuthzPolicyNames() = %q, want [p]", namespace, config, got)
 			}
 		}
 		l, x := newDenialRecorder(), New("GET", "/")
-		f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{`+config+`}`))
+		f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{`+config+`}`))
 		f.Request(x)
 		check(l, f, &x.Metadata, httpMetadataNamespace)
 
@@ -159,7 +159,7 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 			ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
 		network.Connect(x.Conn)
 		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
-		if notes := IgnoredSettingWarnings(network); (len(notes) > 0) != c.noted {
+		if notes := Warnings(network); (len(notes) > 0) != c.noted {
 			t.Errorf("%s: warnings = %q, want some = %v", config, notes, c.noted)
 		}
 	}
@@ -202,7 +202,7 @@ func TestAllowingPolicyIsRecordedAcrossRBACFilters(t *testing.T) {
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })
-	f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats(), DecisionMetrics: d}), "n",
+	f := MustCompile(t, rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats(), DecisionMetrics: d}), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
 	v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
 	runtime.GC()

@@ -27,7 +27,7 @@ import (
 //
 // All methods are safe for concurrent use.
 type DenialLogger struct {
-	events *eventlog.RateLimitedLog
+	events *eventlog.Log
 
 	mu                        sync.Mutex
 	cpuLimiterForExplanations tokenBucket // limits the clauses evaluated for reasons
@@ -50,7 +50,7 @@ const (
 
 // NewDenialLogger returns a DenialLogger that writes to events. If events is
 // nil, decisions are still explained but denials are not logged.
-func NewDenialLogger(events *eventlog.RateLimitedLog) *DenialLogger {
+func NewDenialLogger(events *eventlog.Log) *DenialLogger {
 	return &DenialLogger{events: events}
 }
 
@@ -120,7 +120,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, rea
 	}
 	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
-	kind := eventlog.EventGroupKey{Cause: v.Policy, AffectedResourceOrClient: source, Route: message}
+	kind := eventlog.Key{Cause: v.Policy, Subject: source, Route: message}
 	// An external service decided. One CUSTOM policy can have many reasons, so
 	// group by reason too.
 	if v.policyNameValue == nil {
@@ -159,7 +159,7 @@ func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, rea
 		id, _ := q.exchange.Request.Get("x-request-id")
 		l.requestID = truncateAndClone(id)
 	}
-	example.EnqueueEventForLogging(l)
+	example.Enqueue(l)
 }
 
 // LogLine implements [eventlog.LoggableEvent].

@@ -25,7 +25,7 @@ import (
 // without timestamps, and the decision metric.
 type denialRecorder struct {
 	rbac.Options
-	events    *eventlog.RateLimitedLog
+	events    *eventlog.Log
 	mu        sync.Mutex
 	logOutput bytes.Buffer
 }
@@ -92,9 +92,9 @@ const (
 // decision.
 func TestDenialsAreReported(t *testing.T) {
 	l := newDenialRecorder()
-	allow := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	allow := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
-	deny := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	deny := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+
 			`}`))
 	through := func(x *filter.Exchange) *telemetry.Authz {
@@ -151,7 +151,7 @@ func TestDenialsAreReported(t *testing.T) {
 // counted, but is not written to the telemetry record.
 func TestDryRunDenialIsReported(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+
 			singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
@@ -169,7 +169,7 @@ func TestDryRunDenialIsReported(t *testing.T) {
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 	l := newDenialRecorder()
 	l.Options.Stats = metrics.NewStats()
-	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n",
+	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
 			`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+
 			`,"shadow_rules":`+
@@ -198,7 +198,7 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 		t.Fatal("Connect() allowed the connection, want a denial")
 	}
 	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
-	if got := formatAuthzLogFields(&c.LastAuthzDecision); got != "none||ALLOW|denied|"+reason {
+	if got := formatAuthzLogFields(&c.Authz); got != "none||ALLOW|denied|"+reason {
 		t.Errorf("logged decision = %q, want %q", got, "none||ALLOW|denied|"+reason)
 	}
 	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
@@ -212,9 +212,9 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 // only one log line, and do not displace the line for another policy.
 func TestDenialFloodIsRateLimited(t *testing.T) {
 	l := newDenialRecorder()
-	f := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
-	other := MustCompile(t, rbac.NewHTTPFilterCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	other := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	start, explained := time.Now(), 0
 	const flood = 50_000
@@ -250,7 +250,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 
 func BenchmarkDenied(b *testing.B) {
 	o := rbac.Options{Stats: metrics.NewStats(), DenialLogger: rbac.NewDenialLogger(eventlog.New(nil))}
-	f, err := rbac.NewHTTPFilterCompiler(o).New("n", ParseJSON(b, &httpv3.RBAC{},
+	f, err := rbac.NewHTTPCompiler(o).New("n", ParseJSON(b, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	if err != nil {
 		b.Fatal(err)

@@ -81,7 +81,7 @@ func calledService(chain string) (host string, ok bool) {
 func (*probe) Name() string { return "" }
 
 // Request implements [filter.HTTPFilter].
-func (p *probe) Request(x *filter.Exchange) filter.FilterChainAction {
+func (p *probe) Request(x *filter.Exchange) filter.Action {
 	q := newHTTPRequestAttributes(x)
 	defer q.release()
 	p.count(q)

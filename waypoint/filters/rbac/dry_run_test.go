@@ -51,7 +51,7 @@ func (e *dryRunEnv) configure(chain string, configs ...string) {
 	for _, fields := range configs {
 		var c httpv3.RBAC
 		testutil.NoError(e.t, protojson.Unmarshal([]byte("{"+fields+"}"), &c))
-		f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("rbac", &c)
+		f, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("rbac", &c)
 		testutil.NoError(e.t, err)
 		filters = append(filters, f)
 	}
@@ -60,7 +60,7 @@ func (e *dryRunEnv) configure(chain string, configs ...string) {
 
 func (e *dryRunEnv) send(client, method string) {
 	x := filtertest.New(method, "/")
-	x.Conn.FilterState.Set(filter.PeerPrincipalKey, client, filter.NotSharedWithUpstream)
+	x.Conn.FilterState.Set(filter.PeerPrincipalKey, client, filter.NotShared)
 	e.probe.Request(x)
 }
 

@@ -112,19 +112,17 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// NewHTTPFilterCompiler returns the compiler for the HTTP RBAC filter.
-func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for the HTTP RBAC filter.
+func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	o = o.withDefaults()
 	out := filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *httpv3.RBAC) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTPFilter, error) {
 			return newHTTPFilter(base, name, c, o)
 		})
 	return filter.WithPerRouteConfig(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
-func newHTTPFilter(
-	base string, name filter.ConfiguredFilterName, c *httpv3.RBAC, o Options,
-) (filter.HTTPFilter, error) {
+func newHTTPFilter(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTPFilter, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err
@@ -161,14 +159,14 @@ func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 // ConfigWarnings returns the warnings from compiling the RBAC configuration.
 func (p policySets) ConfigWarnings() []string { return p.Filter.Notes }
 
-// AuthzPolicyNames implements [filter.FilterWithAuthzPolicies]. It returns the
-// names of all policies, including dry-run policies.
+// AuthzPolicyNames implements [filter.PolicyHolder]. It returns the names of
+// all policies, including dry-run policies.
 func (p policySets) AuthzPolicyNames() (names []string) {
 	for _, set := range []*policyDecisionTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
 			continue
 		}
-		for _, v := range set.precomputedDecisions {
+		for _, v := range set.decisions {
 			if v.Policy != telemetry.NoPolicy && !slices.Contains(names, v.Policy) {
 				names = append(names, v.Policy)
 			}
@@ -208,7 +206,7 @@ func boolToIndex(b bool) int {
 // It counts, logs and audits authorization decisions.
 type commonRBACFilter struct {
 	policySets
-	filter.ConfiguredFilterName
+	filter.Named
 	enforcedCounters, shadowCounters *decisionCounters
 	auditWriter                      io.Writer
 	denialLogger                     *DenialLogger
@@ -226,33 +224,31 @@ type ruleConfig interface {
 // newRBACFilterCore returns the state that the HTTP and network RBAC filters
 // have in common, for the rules f that were compiled from c. base is the prefix
 // of the filter's counter names.
-func newRBACFilterCore(
-	base string, name filter.ConfiguredFilterName, c ruleConfig, f *rules.Filter, o Options,
-) commonRBACFilter {
+func newRBACFilterCore(base string, name filter.Named, c ruleConfig, f *rules.Filter, o Options) commonRBACFilter {
 	base += "rbac."
 	digest, decides := dryrun.Sum(c.GetRules(), c.GetShadowRules())
 	return commonRBACFilter{
-		digest:               digest,
-		decides:              decides && f.ShadowRulesStatPrefix != extAuthzStatPrefix,
-		ConfiguredFilterName: name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
+		digest:  digest,
+		decides: decides && f.ShadowRulesStatPrefix != extAuthzStatPrefix,
+		Named:   name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
 		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
 	}
 }
 
-// evaluateAndRecordShadowRules evaluates the RBAC shadow_rules of p, which are
-// not enforced. It writes the result to the dynamic metadata m and to Envoy's
-// shadow counters.
+// evaluateShadow evaluates the RBAC shadow_rules of p, which are not enforced.
+// It writes the result to the dynamic metadata m and to Envoy's shadow
+// counters.
 //
 // It also counts the result in the decision metric, and logs a denial. A shadow
 // denial is neither counted there nor logged if an enforced ALLOW policy would
 // still allow the request. Denials by the shadow rules that select requests for
 // ext_authz are not logged either.
-func (j *commonRBACFilter) evaluateAndRecordShadowRules(
+func (j *commonRBACFilter) evaluateShadow(
 	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {
-	d := authorizeWithAndWithoutSNIDot(p.Shadow, &q.authzRequest)
+	d := authorizeSNIForms(p.Shadow, &q.authzRequest)
 	v := p.shadowOutcomes.lookup(&d)
 	j.shadowCounters.countDecision(&d, p.PerRuleStats)
 	setDecisionMetadata(m, namespace, keys, &d, v)
@@ -275,7 +271,7 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *aut
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := authorizeWithAndWithoutSNIDot(p.Enforced, &q.authzRequest)
+	d := authorizeSNIForms(p.Enforced, &q.authzRequest)
 	return d.Action == authz.Allow && d.Allowed
 }
 
@@ -314,7 +310,7 @@ var accessLogHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), struc
 
 // Request evaluates the policies for the request, and sends a 403 local reply
 // if they deny it. It also records the evaluation time if telemetry needs it.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	r := x.Record
 	if r.Wanted&telemetry.WantPolicyTime == 0 {
 		return f.evaluatePolicies(x)
@@ -327,7 +323,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 	return action
 }
 
-func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
 	p, keys, shadowKeys := &f.policySets, f.EnforcedKeys, f.ShadowKeys
 	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		p = &r.policySets
@@ -344,12 +340,12 @@ func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.FilterChainActi
 	q := newHTTPRequestAttributes(x)
 	defer q.release()
 	if p.Shadow != nil {
-		f.evaluateAndRecordShadowRules(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
+		f.evaluateShadow(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
 	}
 	if p.Enforced == nil {
 		return filter.Continue
 	}
-	d, v := p.enforcedOutcomes.evaluateAndUpdateMetric(q)
+	d, v := p.enforcedOutcomes.evaluateCounted(q)
 	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
 	f.recordDecision(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
@@ -360,7 +356,7 @@ func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.FilterChainActi
 		x.Record.Policy = d.Policy
 		f.denialLogger.logDenial(q, v, x.Record.Authz.Detail, nil)
 		return x.SendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "RBAC: access denied", ResponseCodeDetails: d.Details,
+			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: d.Details,
 		})
 	case d.Policy != "" && d.Action != authz.Log:
 		x.Record.Policy = d.Policy

@@ -38,7 +38,7 @@ func methodPermissionJSON(m string) string {
 
 func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}), "envoy.filters.http.rbac",
+	return MustCompile(t, rbac.NewHTTPCompiler(rbac.Options{Stats: stats}), "envoy.filters.http.rbac",
 		ParseJSON(t, &httpv3.RBAC{}, config))
 }
 
@@ -79,9 +79,9 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request(POST) was allowed, want Stop")
 	}
-	r := x.TakePendingLocalReply()
+	r := x.TakeReply()
 	if r.Status != 403 || r.Body != "RBAC: access denied" ||
-		r.ResponseCodeDetails != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
+		r.Details != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
 		t.Errorf(`reply = %+v, want 403 "RBAC: access denied" with policy none and no response flag`, r)
 	}
 	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
@@ -101,7 +101,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request(POST) was allowed, want Stop")
 	}
-	if r := x.TakePendingLocalReply(); r.ResponseCodeDetails !=
+	if r := x.TakeReply(); r.Details !=
 		"rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
 	}
@@ -238,13 +238,13 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 				Principal + `"}}}`,
 			mismatch: func(x *filter.Exchange) {
 				x.Conn.FilterState.Set(filter.PeerPrincipalKey, "spiffe://cluster.local/ns/x/sa/web",
-					filter.NotSharedWithUpstream)
+					filter.NotShared)
 			},
 		},
 		"the request's own state comes first": {
 			principal: `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"spiffe://mine"}}}`,
 			change: func(x *filter.Exchange) {
-				x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotSharedWithUpstream)
+				x.State.Set(filter.PeerPrincipalKey, "spiffe://mine", filter.NotShared)
 			},
 		},
 		"direct_remote_ip is the HBONE peer's": {
@@ -273,7 +273,7 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 		},
 		"requested_server_name": {
 			permission: `{"requested_server_name":{"exact":"sni.example"}}`,
-			change:     func(x *filter.Exchange) { x.Conn.RequestedServerName = "sni.example" },
+			change:     func(x *filter.Exchange) { x.Conn.ServerName = "sni.example" },
 		},
 		"header": {
 			principal: `{"header":{"name":"x-role","string_match":{"exact":"admin"}}}`,
@@ -331,7 +331,7 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 
 func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	stats := metrics.NewStats()
-	c := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats})
+	c := rbac.NewHTTPCompiler(rbac.Options{Stats: stats})
 	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+
 		singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
@@ -375,12 +375,12 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"shadow_matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"rules":{"policies":{"p":{"permissions":[{"any":true}],"principals":[{"any":true}],"condition":{}}}}}`,
 	} {
-		if f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
+		if f, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
 			ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
 			t.Errorf("compiling %s = %v, want an error", config, f)
 		}
 	}
-	if _, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
+	if _, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
 		&networkv3.RBAC{}); err == nil {
 		t.Error("New() with a network config succeeded, want an error")
 	}
@@ -406,8 +406,8 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
 	})
-	if len(IgnoredSettingWarnings(f)) != 1 {
-		t.Errorf("warnings = %q, want one", IgnoredSettingWarnings(f))
+	if len(Warnings(f)) != 1 {
+		t.Errorf("warnings = %q, want one", Warnings(f))
 	}
 	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -448,8 +448,7 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 	} {
 		x := New("GET", "/", "x: "+c.value)
 		passed := f.Request(x) == filter.Continue
-		if details := x.TakePendingLocalReply().ResponseCodeDetails; passed != (c.details == "") ||
-			details != c.details {
+		if details := x.TakeReply().Details; passed != (c.details == "") || details != c.details {
 			t.Errorf("%s: allowed = %v with details %q, want details %q", c.value, passed, details, c.details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
@@ -468,7 +467,7 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 			t.Errorf("%s: hint %q, want %q", c.value, hint, c.hint)
 		}
 	}
-	if notes := IgnoredSettingWarnings(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
+	if notes := Warnings(f); len(notes) != 1 || !strings.Contains(notes[0], "rules") {
 		t.Errorf("warnings = %q, want one that rules next to a matcher have no effect", notes)
 	}
 }
@@ -493,7 +492,7 @@ func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	}
 	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")
-	r, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t,
+	r, err := rbac.NewHTTPCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t,
 		&httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
@@ -515,7 +514,7 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 	}
 	var out strings.Builder
 	o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &out}
-	f := MustCompile(t, rbac.NewHTTPFilterCompiler(o), "my-filter", ParseJSON(t, &httpv3.RBAC{},
+	f := MustCompile(t, rbac.NewHTTPCompiler(o), "my-filter", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+audited(singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY")+
 			`,"shadow_rules":`+audited(singlePolicyJSON("DENY", "dry", methodPermissionJSON("GET"), matchAnyJSON),
 			"ON_DENY_AND_ALLOW")+`}`))
@@ -583,7 +582,7 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 		switch m := m.(type) {
 		case *httpv3.RBAC:
 			seen["http"]++
-			f := MustCompile(t, rbac.NewHTTPFilterCompiler(rbac.Options{Stats: metrics.NewStats()}),
+			f := MustCompile(t, rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}),
 				"envoy.filters.http.rbac", m)
 			if f.Request(New("GET", "/hello")) != filter.Continue || f.Request(New("POST", "/hello")) != filter.Stop {
 				t.Errorf("%s: GET must pass, POST not", e.Chain)

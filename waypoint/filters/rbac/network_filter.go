@@ -34,7 +34,7 @@ func NewNetworkFilterCompiler(o Options) filter.ConfigCompiler[filter.NetworkFil
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
 			return &networkFilter{
-					newRBACFilterCore(base, filter.ConfiguredFilterName(name), c, compiled, o), readsServerName(c),
+					newRBACFilterCore(base, filter.Named(name), c, compiled, o), readsServerName(c),
 				},
 				nil
 		},
@@ -46,7 +46,7 @@ type networkFilter struct {
 	needsServerName bool
 }
 
-// ReadsServerName implements [filter.FilterThatReadsSNI].
+// ReadsServerName implements [filter.SNIReader].
 func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 
 func (f *networkFilter) ConfigWarnings() []string {
@@ -67,16 +67,16 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	q := newConnQuery(c)
 	defer q.release()
 	if f.Shadow != nil {
-		f.evaluateAndRecordShadowRules(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
+		f.evaluateShadow(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
 	}
 	if f.Enforced == nil {
 		return nil
 	}
-	d, v := f.enforcedOutcomes.evaluateAndUpdateMetric(q)
-	f.recordDecision(q, &f.policySets, &d, v, &c.LastAuthzDecision, c.LogFieldsToCollect)
+	d, v := f.enforcedOutcomes.evaluateCounted(q)
+	f.recordDecision(q, &f.policySets, &d, v, &c.Authz, c.LogFieldsToCollect)
 	if d.Allowed {
 		return nil
 	}
-	f.denialLogger.logDenial(q, v, cmp.Or(c.LastAuthzDecision.Detail, v.Reason())+telemetry.TCPDenialHint, nil)
+	f.denialLogger.logDenial(q, v, cmp.Or(c.Authz.Detail, v.Reason())+telemetry.TCPDenialHint, nil)
 	return &filter.Denial{TerminationDetails: d.Details, CloseDelay: f.DelayDeny}
 }

@@ -56,13 +56,13 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		conn.LogFieldsToCollect = c.wanted
 		passes := f.Connect(conn) == nil
 		policy := ""
-		if conn.LastAuthzDecision.Verdict != nil {
-			policy = conn.LastAuthzDecision.Policy
+		if conn.Authz.Verdict != nil {
+			policy = conn.Authz.Policy
 		}
-		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.LastAuthzDecision.Detail == "") ||
-			!strings.Contains(conn.LastAuthzDecision.Detail, c.detail) {
+		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") ||
+			!strings.Contains(conn.Authz.Detail, c.detail) {
 			t.Errorf("%s: passes %t, policy %q, detail %q, want %v, %q and %q",
-				c.config, passes, policy, conn.LastAuthzDecision.Detail, c.passes, c.policy, c.detail)
+				c.config, passes, policy, conn.Authz.Detail, c.passes, c.policy, c.detail)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestSNIWithTrailingDot(t *testing.T) {
 				singlePolicyJSON(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, matchAnyJSON)+
 				`}`))
 		conn := New("GET", "/").Conn
-		conn.RequestedServerName = c.sni
+		conn.ServerName = c.sni
 		if passes := f.Connect(conn) == nil; passes != c.passes {
 			t.Errorf("%s of %s with SNI %s: allowed = %t, want %v", c.action, c.policy, c.sni, passes, c.passes)
 		}
@@ -104,10 +104,10 @@ func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
-	conn.RequestedServerName, conn.LogFieldsToCollect = "shop.example.", telemetry.WantReasons
-	if d := f.Connect(conn); d != nil || !strings.Contains(conn.LastAuthzDecision.Detail, `"shop.example."`) {
+	conn.ServerName, conn.LogFieldsToCollect = "shop.example.", telemetry.WantReasons
+	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
 		t.Errorf(`denial %v, reason %q, want no denial and a reason that quotes "shop.example."`,
-			d, conn.LastAuthzDecision.Detail)
+			d, conn.Authz.Detail)
 	}
 }
 
@@ -179,17 +179,17 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
 		{
 			"TLS outside of it", func(c *filter.Conn) {
-				c.FilterState, c.TLS, c.PeerURISAN = filter.FilterStateMap{}, true, "spiffe://elsewhere/x"
+				c.FilterState, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x"
 			}, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1",
 		},
 		{
-			"a certificate without a URI", func(c *filter.Conn) { c.FilterState, c.TLS = filter.FilterStateMap{}, true }, "",
+			"a certificate without a URI", func(c *filter.Conn) { c.FilterState, c.TLS = filter.State{}, true }, "",
 			"10.0.0.1", "10.0.0.1",
 		},
-		{"nobody known", func(c *filter.Conn) { c.FilterState = filter.FilterStateMap{} }, "", "10.0.0.1", "10.0.0.1"},
+		{"nobody known", func(c *filter.Conn) { c.FilterState = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
 		{
 			"an address that is not known",
-			func(c *filter.Conn) { c.FilterState, c.RemoteAddr = filter.FilterStateMap{}, netip.AddrPort{} }, "", "", "",
+			func(c *filter.Conn) { c.FilterState, c.RemoteAddr = filter.State{}, netip.AddrPort{} }, "", "", "",
 		},
 	} {
 		var audit, log strings.Builder
@@ -245,14 +245,14 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 // it, and that it covers all RBAC filters of the request.
 func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 	stats := metrics.NewStats()
-	f, err := rbac.NewHTTPFilterCompiler(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",
+	f, err := rbac.NewHTTPCompiler(rbac.Options{Stats: stats}).NewWithStatPrefix("inbound", "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]",
 			methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+
 			singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := f.(filter.FilterWithAuthzPolicies).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
+	if got := f.(filter.PolicyHolder).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
 		t.Errorf("AuthzPolicyNames() = %q, want shop/get and try", got)
 	}
 	x := New("GET", "/")
@@ -315,7 +315,7 @@ func TestPerRouteShadowStatPrefix(t *testing.T) {
 	for prefix, key := range map[string]string{
 		"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result",
 	} {
-		r, err := rbac.NewHTTPFilterCompiler(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
+		r, err := rbac.NewHTTPCompiler(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 			`{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
 		if err != nil {
 			t.Fatal(err)

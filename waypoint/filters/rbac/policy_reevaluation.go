@@ -13,22 +13,21 @@ import (
 const dryRunStatPrefix = "istio_dry_run_"
 
 var (
-	_ filter.StatelessAuthzFilter = (*httpFilter)(nil)
-	_ filter.StatelessAuthzFilter = (*networkFilter)(nil)
+	_ filter.Reevaluator = (*httpFilter)(nil)
+	_ filter.Reevaluator = (*networkFilter)(nil)
 )
 
-// WritesRequestMetadata implements [filter.StatelessAuthzFilter]. It reports
-// whether this RBAC filter writes dynamic metadata that a later filter, such as
+// WritesRequestMetadata implements [filter.Reevaluator]. It reports whether
+// this RBAC filter writes dynamic metadata that a later filter, such as
 // ext_authz, may act on. That is assumed for any filter with shadow_rules,
 // except for the shadow rules that Istio generates for dry-run policies.
 func (j *commonRBACFilter) WritesRequestMetadata() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
-// Reevaluate implements [filter.StatelessAuthzFilter]. It evaluates the
-// filter's policies again for a stream or TCP session that is already open. It
-// logs a denial, so that the operator can see why the stream or session was
-// reset.
+// Reevaluate implements [filter.Reevaluator]. It evaluates the filter's
+// policies again for a stream or TCP session that is already open. It logs a
+// denial, so that the operator can see why the stream or session was reset.
 func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true
@@ -40,8 +39,8 @@ func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 		q = newConnQuery(x.Conn)
 	}
 	defer q.release()
-	d := authorizeWithAndWithoutSNIDot(j.Enforced, &q.authzRequest)
-	if q.wasRouteMetadataRead || stale && q.wereMutableAttributesRead {
+	d := authorizeSNIForms(j.Enforced, &q.authzRequest)
+	if q.wasRouteMetadataRead || stale && q.readMutable {
 		return nil, false
 	}
 	if d.Allowed {

@@ -15,8 +15,8 @@ import (
 // decision that a policy set can make, so that making a decision does not
 // allocate. It is read-only after construction.
 type policyDecisionTable struct {
-	policySet            *authz.PolicySet
-	precomputedDecisions map[policyDecisionKey]*DecisionTelemetry
+	policySet *authz.PolicySet
+	decisions map[policyDecisionKey]*DecisionTelemetry
 }
 
 // A policyDecisionKey is a map key for one possible RBAC decision. It consists
@@ -50,7 +50,7 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 	if set == nil {
 		return nil
 	}
-	vs := &policyDecisionTable{policySet: set, precomputedDecisions: map[policyDecisionKey]*DecisionTelemetry{}}
+	vs := &policyDecisionTable{policySet: set, decisions: map[policyDecisionKey]*DecisionTelemetry{}}
 	// All rules of a policy share one name string, because large sets have
 	// thousands of rules.
 	names := map[authz.Source]string{}
@@ -58,13 +58,13 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 	var labels []metrics.DecisionLabels
 	for d := range set.Decisions() {
 		k := policyDecisionKey{d.Policy, d.Action, d.Allowed}
-		if vs.precomputedDecisions[k] != nil {
+		if vs.decisions[k] != nil {
 			continue // a matcher tree may repeat a name
 		}
 		v := &DecisionTelemetry{
 			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
 		}
-		vs.precomputedDecisions[k] = v
+		vs.decisions[k] = v
 		all = append(all, v)
 		labels = append(labels, metrics.DecisionLabels{
 			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
@@ -97,14 +97,14 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 // lookup returns the precomputed counter and log data for the authorization
 // decision d. The decision must have been made by vs.policySet.
 func (vs *policyDecisionTable) lookup(d *authz.Decision) *DecisionTelemetry {
-	return vs.precomputedDecisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
+	return vs.decisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
 }
 
-// evaluateAndUpdateMetric evaluates the RBAC policies for the request or
-// connection q, and increments the counter for the resulting decision. It
-// returns the decision and the precomputed data for logging that decision.
-func (vs *policyDecisionTable) evaluateAndUpdateMetric(q *requestAttributes) (authz.Decision, *DecisionTelemetry) {
-	d := authorizeWithAndWithoutSNIDot(vs.policySet, &q.authzRequest)
+// evaluateCounted evaluates the RBAC policies for the request or connection q,
+// and increments the counter for the resulting decision. It returns the
+// decision and the precomputed data for logging that decision.
+func (vs *policyDecisionTable) evaluateCounted(q *requestAttributes) (authz.Decision, *DecisionTelemetry) {
+	d := authorizeSNIForms(vs.policySet, &q.authzRequest)
 	v := vs.lookup(&d)
 	v.counter.Inc()
 	return d, v

@@ -23,8 +23,8 @@ type requestAttributes struct {
 
 	// These fields record which attributes a decision depended on. See
 	// [commonRBACFilter.Reevaluate].
-	wereMutableAttributesRead bool // headers, dynamic metadata or custom filter state
-	wasRouteMetadataRead      bool
+	readMutable          bool // headers, dynamic metadata or custom filter state
+	wasRouteMetadataRead bool
 }
 
 var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}
@@ -59,7 +59,7 @@ func newConnQuery(c *filter.Conn) *requestAttributes {
 		FilterState: q,
 		SourceIP:    remote, DirectRemoteIP: remote, RemoteIP: remote,
 		Destination: netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
-		ServerName:  c.RequestedServerName,
+		ServerName:  c.ServerName,
 	}
 	if !c.LocalAddr.IsValid() {
 		q.authzRequest.Destination = netip.AddrPort{}
@@ -96,14 +96,14 @@ func (q *requestAttributes) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.wereMutableAttributesRead = true
+	q.readMutable = true
 	return q.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].
 func (q *requestAttributes) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.wereMutableAttributesRead = true
+		q.readMutable = true
 	}
 	if q.exchange != nil {
 		return q.exchange.FilterState(key)
@@ -114,7 +114,7 @@ func (q *requestAttributes) FilterState(key string) (string, bool) {
 // Metadata implements [authz.Metadata].
 func (q *requestAttributes) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.wereMutableAttributesRead = true
+		q.readMutable = true
 		return q.exchange.Metadata.NamespaceAsStruct(namespace)
 	}
 	q.wasRouteMetadataRead = true

@@ -44,11 +44,11 @@ func permissionReadsServerName(p *rbacv3.Permission) bool {
 	return false
 }
 
-// authorizeWithAndWithoutSNIDot returns the decision of set for r. If the SNI
-// ends in a dot, r must be allowed both with and without the dot. TLS clients
-// should not send a trailing dot (RFC 6066, section 3). Envoy treats such a
-// name as different, but many servers treat it as the same name.
-func authorizeWithAndWithoutSNIDot(set *authz.PolicySet, r *authz.Request) authz.Decision {
+// authorizeSNIForms returns the decision of set for r. If the SNI ends in a
+// dot, r must be allowed both with and without the dot. TLS clients should not
+// send a trailing dot (RFC 6066, section 3). Envoy treats such a name as
+// different, but many servers treat it as the same name.
+func authorizeSNIForms(set *authz.PolicySet, r *authz.Request) authz.Decision {
 	d := set.Decide(r)
 	if d.Allowed && strings.HasSuffix(r.ServerName, ".") {
 		name := r.ServerName

@@ -29,7 +29,7 @@ func TestSNIIsReadOnlyIfPolicyNeedsIt(t *testing.T) {
 				filtertest.ParseJSON(t, &networkv3.RBAC{},
 					`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+
 						`],"principals":[{"any":true}]}}}}`))
-			if got := f.(filter.FilterThatReadsSNI).ReadsServerName(); got != want {
+			if got := f.(filter.SNIReader).ReadsServerName(); got != want {
 				t.Errorf("%s %s: ReadsServerName() = %v, want %v", field, permission, got, want)
 			}
 		}

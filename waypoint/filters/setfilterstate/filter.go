@@ -50,21 +50,21 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler of the HTTP filter.
-func NewHTTPFilterCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.ConfiguredFilterName, c *httpv3.Config) (filter.HTTPFilter, error) {
+// NewHTTPCompiler returns the compiler of the HTTP filter.
+func NewHTTPCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
+	return filter.NewCompiler(func(name filter.Named, c *httpv3.Config) (filter.HTTPFilter, error) {
 		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
-		return &httpFilter{ConfiguredFilterName: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
+		return &httpFilter{Named: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
 	})
 }
 
 // NewNetworkFilterCompiler returns the compiler of the network filter.
 func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *networkv3.Config) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *networkv3.Config) (filter.NetworkFilter, error) {
 			if len(c.GetOnDownstreamData()) > 0 {
 				return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 			}
@@ -85,7 +85,7 @@ func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.Net
 						"REQUESTED_SERVER_NAME")
 				})
 			return &networkFilter{
-					ConfiguredFilterName: name, entries: append(entries, handshake...), readsServerName: serverName,
+					Named: name, entries: append(entries, handshake...), readsServerName: serverName,
 				},
 				nil
 		})
@@ -125,9 +125,9 @@ type filterStateEntry struct {
 }
 
 // compileValues compiles a list of FilterStateValue messages. errFormat is the
-// format of error messages, as in [xdsvalue.ConvertRepeatedField].
+// format of error messages, as in [xdsvalue.Map].
 func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]filterStateEntry, error) {
-	return xdsvalue.ConvertRepeatedField(errFormat, list,
+	return xdsvalue.Map(errFormat, list,
 		func(v *commonv3.FilterStateValue) (filterStateEntry, error) { return compileValue(v, o) })
 }
 
@@ -148,9 +148,9 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 	switch s := v.GetSharedWithUpstream(); s {
 	case commonv3.FilterStateValue_NONE:
 	case commonv3.FilterStateValue_ONCE:
-		e.sharing = filter.SharedWithUpstreamOnce
+		e.sharing = filter.SharedOnce
 	case commonv3.FilterStateValue_TRANSITIVE:
-		e.sharing = filter.SharedWithUpstreamTransitively
+		e.sharing = filter.SharedTransitively
 	default:
 		return e, fmt.Errorf("shared_with_upstream: unknown value %d", s)
 	}
@@ -231,14 +231,14 @@ func hasCanonicalPort(text string) bool {
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	entries         []filterStateEntry
 	clearRouteCache bool
 }
 
 // Request computes the configured values and stores them in the request's
 // filter state.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	// The principals belong to this TLS connection, and nothing has copied them
 	// to the record yet.
 	if x.Conn.TLS {
@@ -258,7 +258,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 		case actionRemove:
 			x.State.Delete(e.key)
 			if _, existing := x.Conn.FilterState.Get(e.key); existing {
-				x.State.Set(e.key, "", filter.NotSharedWithUpstream) // hide the connection's value
+				x.State.Set(e.key, "", filter.NotShared) // hide the connection's value
 			}
 		}
 		switch e.key {
@@ -275,12 +275,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 }
 
 type networkFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	entries         []filterStateEntry
 	readsServerName bool
 }
 
-// ReadsServerName implements [filter.FilterThatReadsSNI].
+// ReadsServerName implements [filter.SNIReader].
 func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 
 // Connect computes the configured values and stores them in the connection's
@@ -288,7 +288,7 @@ func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	r := telemetry.Record{}
 	for i := range f.entries {
-		c.FillTelemetryRecord(&r) // an entry can affect the next entry's input
+		c.FillRecord(&r) // an entry can affect the next entry's input
 		e := &f.entries[i]
 		switch text, o := e.computeValue(&r, func(b []byte) string {
 			return internString(b, r.PeerPrincipal, r.LocalPrincipal)

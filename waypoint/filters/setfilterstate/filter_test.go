@@ -33,7 +33,7 @@ func newFakeHBONEConn() *filter.Conn {
 
 func compileHTTP(t *testing.T, config string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, setfilterstate.NewHTTPFilterCompiler(format.Options{}), "connect_authority",
+	return MustCompile(t, setfilterstate.NewHTTPCompiler(format.Options{}), "connect_authority",
 		ParseJSON(t, &httpv3.Config{}, config))
 }
 
@@ -71,10 +71,10 @@ func TestConnectAuthorityIsStoredInFilterState(t *testing.T) {
 	}
 	// Values shared ONCE reach the tunnel's inner connection, but not the
 	// connection after it.
-	var tunnelState, nextState filter.FilterStateMap
-	x.State.CopyEntriesForUpstreamConn(nil, &tunnelState)
+	var tunnelState, nextState filter.State
+	x.State.ForUpstream(nil, &tunnelState)
 	expectFilterState(t, &tunnelState, want)
-	tunnelState.CopyEntriesForUpstreamConn(nil, &nextState)
+	tunnelState.ForUpstream(nil, &nextState)
 	expectFilterState(t, &nextState, map[string]string{
 		filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent",
 	})
@@ -102,11 +102,11 @@ func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	c := newFakeHBONEConn()
 	c.PeerURISAN = ""
 	x := NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
-	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedWithUpstreamOnce)
+	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedOnce)
 	f.Request(x)
 	expectFilterState(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
 
-	c.FilterState.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotSharedWithUpstream)
+	c.FilterState.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotShared)
 	x = NewExchangeOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	f.Request(x)
 	if v, _ := x.FilterState(filter.PeerPrincipalKey); v != "" || x.Record.PeerPrincipal != "" {
@@ -155,14 +155,14 @@ func TestNetworkFilterSetsConnectionFilterState(t *testing.T) {
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
 		"format_string":{"text_format_source":{"inline_string":"%FILTER_STATE(envoy.filters.listener.original_dst.local_ip:PLAIN)%"}}}]}`)
 	c := &filter.Conn{}
-	c.FilterState.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotSharedWithUpstream)
+	c.FilterState.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotShared)
 	for range 2 {
 		if f.Connect(c) != nil {
 			t.Fatal("Connect() returned a denial, want none")
 		}
 	}
-	var up filter.FilterStateMap
-	c.FilterState.CopyEntriesForUpstreamConn(nil, &up)
+	var up filter.State
+	c.FilterState.ForUpstream(nil, &up)
 	expectFilterState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
 	// The multi-network configuration uses the original address, unless the
@@ -192,7 +192,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string"}]}`:                                                              "Value: value is required",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format_source":{"filename":"/etc/x"}}}]}`: "inline_string",
 	} {
-		_, err := setfilterstate.NewHTTPFilterCompiler(format.Options{Report: func(string) {}}).New("n",
+		_, err := setfilterstate.NewHTTPCompiler(format.Options{Report: func(string) {}}).New("n",
 			ParseJSON(t, &httpv3.Config{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives error %v, want %q in it", config, err, want)

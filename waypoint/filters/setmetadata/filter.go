@@ -25,13 +25,13 @@ import (
 	setv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_metadata/v3"
 )
 
-// NewHTTPFilterCompiler returns the filter's compiler. The filter registers its
+// NewHTTPCompiler returns the filter's compiler. The filter registers its
 // counter in stats.
-func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
+func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompilerWithStatPrefix(
-		func(base string, name filter.ConfiguredFilterName, c *setv3.Config) (filter.HTTPFilter, error) {
+		func(base string, name filter.Named, c *setv3.Config) (filter.HTTPFilter, error) {
 			f := &httpFilter{
-				ConfiguredFilterName: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
+				Named: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
 			}
 			if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 				f.entries = append(f.entries, &setv3.Metadata{
@@ -51,13 +51,13 @@ func NewHTTPFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HT
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	entries              []*setv3.Metadata
 	overwriteDeniedCount *metrics.Counter
 }
 
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	for _, e := range f.entries {
 		switch existing := x.Metadata.NamespaceAsStruct(e.GetMetadataNamespace()); {
 		case existing == nil:

@@ -21,14 +21,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// NewHTTPFilterCompiler returns the compiler of the istio.stats HTTP filter.
-// The filter records Istio's standard metrics in the given [metrics.Mesh].
-func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler of the istio.stats HTTP filter. The
+// filter records Istio's standard metrics in the given [metrics.Mesh].
+func NewHTTPCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
+		func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 			chain, notes := mesh.Chain(c)
 			return &httpFilter{
-				ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
+				Named: name, chainMetrics: chain, ConfigWarningList: notes,
 				grpcStreamTracker: streamTracker{filterChainMetrics: chain},
 			}, nil
 		})
@@ -39,17 +39,17 @@ func NewHTTPFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTP
 // [metrics.Mesh].
 func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.NetworkFilter] {
 	return filter.NewCompiler(
-		func(name filter.ConfiguredFilterName, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
+		func(name filter.Named, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 			chain, notes := mesh.Chain(c)
 			return &networkFilter{
-				ConfiguredFilterName: name, chainMetrics: chain, ConfigWarningList: notes,
+				Named: name, chainMetrics: chain, ConfigWarningList: notes,
 				sessions: map[tcpSessionKey]*tcpSessionMetrics{},
 			}, nil
 		})
 }
 
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	chainMetrics      *metrics.Chain
 	grpcStreamTracker streamTracker
@@ -57,10 +57,10 @@ type httpFilter struct {
 
 // Request starts tracking a gRPC request, so that its messages are reported
 // while it is in flight.
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC && x.GRPCMessages != nil {
 		s := f.grpcStreamTracker.track(x)
-		x.SetFilterPrivateData(f, s)
+		x.SetPrivateData(f, s)
 		x.AddBodyFilter((*requestObserver)(s))
 	}
 	return filter.Continue
@@ -70,7 +70,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 // a body filter that computes the stream's custom metric labels when the first
 // response data arrives. The labels are defined by CEL expressions.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if s, ok := x.FilterPrivateData(f).(*grpcStream); ok && !s.labelsEvaluated {
+	if s, ok := x.PrivateData(f).(*grpcStream); ok && !s.labelsEvaluated {
 		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
@@ -79,7 +79,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // metrics.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	f.chainMetrics.ObserveHTTP(x.Record)
-	s, ok := x.FilterPrivateData(f).(*grpcStream)
+	s, ok := x.PrivateData(f).(*grpcStream)
 	if !ok {
 		return
 	}
@@ -88,11 +88,11 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
 	}
 	f.grpcStreamTracker.untrack(s, x.Record, requests, responses)
-	x.SetFilterPrivateData(f, nil)
+	x.SetPrivateData(f, nil)
 }
 
 type networkFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	filter.ConfigWarningList
 	chainMetrics *metrics.Chain
 

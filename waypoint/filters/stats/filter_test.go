@@ -44,7 +44,7 @@ func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 
 func TestRequestMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", pluginConfig())
+	f := MustCompile(t, NewHTTPCompiler(m), "istio.stats", pluginConfig())
 	x := New("GET", "/")
 	f.Request(x)
 	x.Record.ResponseCode = 200
@@ -117,8 +117,8 @@ func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 }
 
 func TestUnsupportedFieldsAreReported(t *testing.T) {
-	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
-	if n := IgnoredSettingWarnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
+	f := MustCompile(t, NewHTTPCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
+	if n := Warnings(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
 		t.Errorf("warnings = %q, want one about the reporter", n)
 	}
 }

@@ -18,12 +18,12 @@ import (
 // while streams are open.
 type streamTracker struct {
 	filterChainMetrics *metrics.Chain
-	shards             [8]shardOfActiveStreams
+	shards             [8]streamShard
 	timerRunning       atomic.Bool
 	reportTimer        atomic.Pointer[time.Timer]
 }
 
-type shardOfActiveStreams struct {
+type streamShard struct {
 	mu       sync.Mutex
 	listHead *grpcStream
 	_        [48]byte // keeps locks on separate cache lines
@@ -31,7 +31,7 @@ type shardOfActiveStreams struct {
 
 // A grpcStream is the state of one in-flight gRPC request whose message counts
 // are reported periodically. All fields except sentUpstream are guarded by the
-// mutex of the [shardOfActiveStreams] that holds the stream.
+// mutex of the [streamShard] that holds the stream.
 type grpcStream struct {
 	tracker    *streamTracker
 	exchange   *filter.Exchange
@@ -40,17 +40,17 @@ type grpcStream struct {
 
 	messageCounts *filter.GRPCMessageCounts
 	// Generation of messages for this request.
-	messageCountsGeneration                           uint64
-	reportedRequestMessages, reportedResponseMessages uint64
+	messageCountsGeneration             uint64
+	reportedRequests, reportedResponses uint64
 
 	// sentUpstream is set when the request starts to be sent upstream. From
-	// then on, the data that recordWithPeerLabels needs is known. That data
-	// does not change while the body is streaming, because a request is retried
-	// only after its body has ended.
-	sentUpstream         atomic.Bool
-	recordWithPeerLabels telemetry.Record // only the source and destination fields
-	labelValues          metrics.Values   // results of the label expressions
-	labelsEvaluated      bool
+	// then on, the data that labeledRecord needs is known. That data does not
+	// change while the body is streaming, because a request is retried only
+	// after its body has ended.
+	sentUpstream    atomic.Bool
+	labeledRecord   telemetry.Record // only the source and destination fields
+	labelValues     metrics.Values   // results of the label expressions
+	labelsEvaluated bool
 }
 
 var (
@@ -100,7 +100,7 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	sh := &s.tracker.shards[s.shardIndex]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	w := &s.recordWithPeerLabels
+	w := &s.labeledRecord
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
 	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.exchange.Request.Authority
@@ -140,19 +140,19 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		sh.listHead = s.next
 	}
 	sh.mu.Unlock()
-	if requests > s.reportedRequestMessages || responses > s.reportedResponseMessages {
+	if requests > s.reportedRequests || responses > s.reportedResponses {
 		if !s.labelsEvaluated {
 			s.labelValues = t.filterChainMetrics.Values(r)
 		}
-		t.filterChainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequestMessages,
-			responses-s.reportedResponseMessages)
+		t.filterChainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequests,
+			responses-s.reportedResponses)
 	}
-	s.tracker, s.exchange, s.prev, s.next, s.messageCounts, s.reportedRequestMessages, s.reportedResponseMessages = nil,
+	s.tracker, s.exchange, s.prev, s.next, s.messageCounts, s.reportedRequests, s.reportedResponses = nil,
 		nil,
 		nil, nil, nil, 0, 0
 	if s.sentUpstream.Load() {
 		s.sentUpstream.Store(false)
-		s.recordWithPeerLabels = telemetry.Record{}
+		s.labeledRecord = telemetry.Record{}
 	}
 	s.labelValues, s.labelsEvaluated = "", false
 	streamPool.Put(s)
@@ -215,11 +215,11 @@ func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 		return
 	case !s.sentUpstream.Load() || !s.labelsEvaluated:
 		return
-	case requests == s.reportedRequestMessages && responses == s.reportedResponseMessages:
+	case requests == s.reportedRequests && responses == s.reportedResponses:
 		return
 	}
-	s.recordWithPeerLabels.Duration = telemetry.MillisOf(now.Sub(s.recordWithPeerLabels.Start))
-	t.filterChainMetrics.ObserveMessages(&s.recordWithPeerLabels, s.labelValues, requests-s.reportedRequestMessages,
-		responses-s.reportedResponseMessages)
-	s.reportedRequestMessages, s.reportedResponseMessages = requests, responses
+	s.labeledRecord.Duration = telemetry.MillisOf(now.Sub(s.labeledRecord.Start))
+	t.filterChainMetrics.ObserveMessages(&s.labeledRecord, s.labelValues, requests-s.reportedRequests,
+		responses-s.reportedResponses)
+	s.reportedRequests, s.reportedResponses = requests, responses
 }

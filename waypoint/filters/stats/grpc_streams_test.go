@@ -38,7 +38,7 @@ func sendChunk(t *testing.T, x *filter.Exchange) {
 // reported while it is open, and that no message is counted twice.
 func TestLongStreamIsReportedInFlight(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", pluginConfig()).(*httpFilter)
+	f := MustCompile(t, NewHTTPCompiler(m), "istio.stats", pluginConfig()).(*httpFilter)
 	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.GRPCMessages.Requests.Add(1)
 	x.GRPCMessages.Responses.Add(3)
@@ -67,7 +67,7 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
-	if x.FilterPrivateData(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
+	if x.PrivateData(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
 		t.Error("state remains after Finish(), want it cleared")
 	}
 }
@@ -77,9 +77,9 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 func TestPooledStreamIsReset(t *testing.T) {
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := MustCompile(t, NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPCompiler(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
 	x, other := startCall(f, &filter.GRPCMessageCounts{}), startCall(f, &filter.GRPCMessageCounts{})
-	s := x.FilterPrivateData(f).(*grpcStream)
+	s := x.PrivateData(f).(*grpcStream)
 	sendChunk(t, x)
 	x.Response = &message.Head{}
 	f.Response(x)
@@ -100,7 +100,7 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPCompiler(m), "istio.stats", c).(*httpFilter)
 	x := startCall(f, &filter.GRPCMessageCounts{})
 	x.Record.Path = "/s/m"
 	x.GRPCMessages.Requests.Add(1)
@@ -125,7 +125,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(time.Millisecond)
-	f := MustCompile(t, NewHTTPFilterCompiler(m), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, NewHTTPCompiler(m), "istio.stats", c).(*httpFilter)
 	const workers, calls, each = 8, 100, 20
 	var wg sync.WaitGroup
 	for range workers {
@@ -180,7 +180,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 }
 
 func BenchmarkCall(b *testing.B) {
-	f, err := NewHTTPFilterCompiler(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", pluginConfig())
+	f, err := NewHTTPCompiler(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", pluginConfig())
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -145,7 +145,7 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		b.NewFunctionBuilder().WithGoModuleFunction(
 			api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
 				in, _ := ctx.Value(moduleInstanceContextKey{}).(*moduleInstance)
-				in.chargeHostCopyBytes(copyBudgetBytesPerHostCall)
+				in.chargeHostCopyBytes(hostCallCopyBytes)
 				got := statusInvalidMemoryAccess
 				// A start function runs before in.memory is set.
 				if in.memory != nil && k.validateArgs(in, stack) {

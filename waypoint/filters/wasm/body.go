@@ -15,11 +15,11 @@ import (
 // passes each chunk of the original body to the plugin. Read returns the bytes
 // that the plugin has allowed to continue.
 type pluginBody struct {
-	stream                  *streamContext
-	httpDirection           int
-	source                  filter.BodySource
-	maxBufferedBytes        int                       // maximum size of pausedBytes
-	bufferMemoryReservation *filter.MemoryReservation // reserves paused and ready bytes
+	stream           *streamContext
+	httpDirection    int
+	source           filter.BodySource
+	maxBufferedBytes int                       // maximum size of pausedBytes
+	reservation      *filter.MemoryReservation // reserves paused and ready bytes
 	// areHeadersPaused is true while the headers wait for the plugin to release
 	// the body.
 	areHeadersPaused bool
@@ -27,11 +27,11 @@ type pluginBody struct {
 	pausedBytes []byte // buffered until the plugin continues
 	// pendingRead receives the result of a background read of source. It is nil
 	// if no such read is in progress.
-	pendingRead         chan readResult
-	resumeSignal        <-chan struct{} // see httpMessageState.wakeSignal
-	bytesReadyToForward []byte
-	trailers            *header.Fields
-	err                 error // nil until the body ends or fails
+	pendingRead  chan readResult
+	resumeSignal <-chan struct{} // see httpMessageState.wakeSignal
+	ready        []byte
+	trailers     *header.Fields
+	err          error // nil until the body ends or fails
 
 	closeOnce sync.Once
 	closed    chan struct{} // closed by Close
@@ -42,23 +42,23 @@ var _ filter.BodySource = (*pluginBody)(nil)
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
 		stream: s, httpDirection: direction, source: from, maxBufferedBytes: s.exchange.BodyLimit(),
-		bufferMemoryReservation: s.exchange.NewReservation(),
-		closed:                  make(chan struct{}),
+		reservation: s.exchange.NewReservation(),
+		closed:      make(chan struct{}),
 	}
 }
 
 // Read implements [filter.BodySource].
 func (b *pluginBody) Read(p []byte) (int, error) {
-	for len(b.bytesReadyToForward) == 0 {
+	for len(b.ready) == 0 {
 		if b.err != nil {
 			return 0, b.err
 		}
 		b.processNextChunk(len(p))
 	}
-	n := copy(p, b.bytesReadyToForward)
-	if b.bytesReadyToForward = b.bytesReadyToForward[n:]; len(b.bytesReadyToForward) == 0 {
-		b.bytesReadyToForward = nil
-		b.bufferMemoryReservation.Resize(cap(b.pausedBytes))
+	n := copy(p, b.ready)
+	if b.ready = b.ready[n:]; len(b.ready) == 0 {
+		b.ready = nil
+		b.reservation.Resize(cap(b.pausedBytes))
 	}
 	return n, nil
 }
@@ -96,8 +96,7 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			return a, true
 		case <-b.resumeSignal:
 			held := b.areHeadersPaused
-			if b.applyPluginActions(); len(b.bytesReadyToForward) > 0 || b.err != nil ||
-				held != b.areHeadersPaused {
+			if b.applyPluginActions(); len(b.ready) > 0 || b.err != nil || held != b.areHeadersPaused {
 				return a, false
 			}
 		}
@@ -121,7 +120,7 @@ func (b *pluginBody) applyPluginActions() {
 	case reply != nil:
 		b.err = reply
 	case d.resumedByPlugin:
-		b.markPausedBytesReadyToForward()
+		b.releasePaused()
 		d.resumedByPlugin = false
 	}
 }
@@ -151,10 +150,10 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 	if b.stream.pluginFailedOpen.Load() != nil {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
-		b.markPausedBytesReadyToForward()
+		b.releasePaused()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
 		b.err, b.pausedBytes = callErr, nil
-		b.bufferMemoryReservation.Resize(cap(b.bytesReadyToForward))
+		b.reservation.Resize(cap(b.ready))
 		return
 	}
 	if err == io.EOF {
@@ -162,11 +161,11 @@ func (b *pluginBody) processNextChunk(size int) {
 	}
 }
 
-func (b *pluginBody) markPausedBytesReadyToForward() {
-	if len(b.bytesReadyToForward) == 0 {
-		b.bytesReadyToForward = b.pausedBytes
+func (b *pluginBody) releasePaused() {
+	if len(b.ready) == 0 {
+		b.ready = b.pausedBytes
 	} else {
-		b.bytesReadyToForward = append(b.bytesReadyToForward, b.pausedBytes...)
+		b.ready = append(b.ready, b.pausedBytes...)
 	}
 	b.pausedBytes, b.areHeadersPaused = nil, false
 }
@@ -188,28 +187,28 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	// A resume since the last chunk applies to the bytes that were paused then,
 	// and not to this chunk.
 	if d.resumedByPlugin {
-		b.markPausedBytesReadyToForward()
+		b.releasePaused()
 		d.resumedByPlugin = false
 	}
 	if b.pausedBytes = append(b.pausedBytes,
-		chunk...); !b.bufferMemoryReservation.Resize(cap(b.pausedBytes) + len(b.bytesReadyToForward)) {
+		chunk...); !b.reservation.Resize(cap(b.pausedBytes) + len(b.ready)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
-	s.bodyBytesShownToPlugin += len(chunk)
-	d.body, d.bodyMemoryReservation = &b.pausedBytes, b.bufferMemoryReservation
+	s.visibleBody += len(chunk)
+	d.body, d.bodyMemoryReservation = &b.pausedBytes, b.reservation
 	defer func() { d.body, d.trailers, d.resumedByPlugin = nil, nil, false }()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers
 	}
-	paused, err := s.invokePluginHTTPCallback(b.httpDirection,
-		requestAndResponseCallbacks[b.httpDirection].body, uint64(len(b.pausedBytes)),
+	paused, err := s.invokeHTTP(b.httpDirection,
+		httpCallbacks[b.httpDirection].body, uint64(len(b.pausedBytes)),
 		last && !hasTrailers)
 	if err == nil && hasTrailers &&
-		(!paused || s.filter.plugin.module.hasCallback[requestAndResponseCallbacks[b.httpDirection].trailers]) {
-		paused, err = s.invokePluginHTTPCallback(b.httpDirection,
-			requestAndResponseCallbacks[b.httpDirection].trailers,
+		(!paused || s.filter.plugin.module.hasCallback[httpCallbacks[b.httpDirection].trailers]) {
+		paused, err = s.invokeHTTP(b.httpDirection,
+			httpCallbacks[b.httpDirection].trailers,
 			uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
@@ -236,7 +235,7 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		return new(callout.BodyTooLargeReply(b.httpDirection == directionResponse, b.maxBufferedBytes,
 			"Wasm plugin "+s.filter.plugin.name))
 	default:
-		b.markPausedBytesReadyToForward()
+		b.releasePaused()
 	}
 	return nil
 }
@@ -249,13 +248,13 @@ func (b *pluginBody) handleFailure(err error) error {
 	if r := b.stream.failureReply(err); r != nil {
 		return r
 	}
-	b.markPausedBytesReadyToForward()
+	b.releasePaused()
 	return nil
 }
 
 // Buffered implements [filter.BodySource].
 func (b *pluginBody) Buffered() (n int, complete bool) {
-	return len(b.bytesReadyToForward), b.err == io.EOF
+	return len(b.ready), b.err == io.EOF
 }
 
 // Trailer implements [filter.BodySource].

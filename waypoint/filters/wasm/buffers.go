@@ -21,11 +21,11 @@ func findBufferByType(in *moduleInstance, bufferType uint64) (b *[]byte, body bo
 			return s.stateByDirection[bufferType].body, true
 		}
 	case bufferHTTPCallResponseBody, bufferGRPCReceive:
-		if in.calloutResultBeingDelivered != nil {
-			return &in.calloutResultBeingDelivered.body, false
+		if in.calloutResult != nil {
+			return &in.calloutResult.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
-		if in.currentConfigBufferType == bufferType {
+		if in.configBufferType == bufferType {
 			return &in.currentConfigBuffer, false
 		}
 	}
@@ -74,7 +74,7 @@ func setBufferBytes(in *moduleInstance, a []uint64) abiStatus {
 	case !body:
 		return statusBadArgument
 	case !in.currentStream.stateByDirection[a[0]].bodyMemoryReservation.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
-		return in.failRequestForExceededLimit("buffered data")
+		return in.failOverLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
 		in.chargeHostCopyBytes(len(rest))

@@ -40,8 +40,8 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// NewHTTPFilterCompiler returns the compiler for HTTP Wasm plugins.
-func NewHTTPFilterCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
+// NewHTTPCompiler returns the compiler for HTTP Wasm plugins.
+func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newPluginManager(o).httpFilterCompiler()
 }
 
@@ -105,19 +105,19 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	}
 	switch {
 	case got == nil:
-		pending.DelaysConfigActivation = true
+		pending.DelaysActivation = true
 		return nil, &pluginNotReadyError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
 	f, err := h.startFilter(pluginStartupKey{startupKey, got.module}, pluginDisplayName(name, c),
-		func(s *pluginStartupState) (filter.HTTPFilter, error) {
+		func(s *startup) (filter.HTTPFilter, error) {
 			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
 				return nil, err
 			}
 			f := &httpFilter{
-				ConfiguredFilterName: filter.ConfiguredFilterName(name), plugin: p, failOpen: isPluginFailOpen(c),
+				Named: filter.Named(name), plugin: p, failOpen: isPluginFailOpen(c),
 				pluginStartup: s, cachedModuleRef: l,
 			}
 			runtime.AddCleanup(f, (*configuredPlugin).shutDown, p)
@@ -143,7 +143,7 @@ func marshalWithoutAgentEnv(c *wasmv3.PluginConfig) ([]byte, error) {
 	if vm := c.GetVmConfig(); vm != nil {
 		env := cmp.Or(vm.GetEnvironmentVariables(), &wasmv3.EnvironmentVariables{})
 		maps.DeleteFunc(env.KeyValues, func(key, _ string) bool {
-			return strings.HasPrefix(key, istioAgentEnvVarPrefix)
+			return strings.HasPrefix(key, agentEnvPrefix)
 		})
 		vm.EnvironmentVariables = env
 	}
@@ -153,13 +153,13 @@ func marshalWithoutAgentEnv(c *wasmv3.PluginConfig) ([]byte, error) {
 // httpFilter is the HTTP filter that runs a plugin. Filter chains with the same
 // plugin configuration share it.
 type httpFilter struct {
-	filter.ConfiguredFilterName
+	filter.Named
 	plugin   *configuredPlugin
 	failOpen bool
 	// cachedModuleRef keeps the module cached while the filter is in use, so
 	// that a new configuration of the plugin does not need the registry.
 	cachedModuleRef *moduleLoadState
-	pluginStartup   *pluginStartupState
+	pluginStartup   *startup
 }
 
 // ConfigWarnings lists the unimplemented host functions that the plugin has
@@ -173,9 +173,9 @@ func (f *httpFilter) ConfigWarnings() []string { return f.plugin.module.unimplem
 // being loaded.
 func (f *httpFilter) AwaitedResource() *filter.AwaitedResource {
 	m := f.plugin.module
-	known := m.unimplementedHostFuncsCalled.Load()
+	known := m.unimplementedCalls.Load()
 	return &filter.AwaitedResource{
-		DisplayName: "nothing", IsDoneLoading: func() bool { return m.unimplementedHostFuncsCalled.Load() != known },
+		DisplayName: "nothing", IsDoneLoading: func() bool { return m.unimplementedCalls.Load() != known },
 	}
 }
 
@@ -216,7 +216,7 @@ func (h *pluginManager) compileExtension(
 					"\x00"),
 			}
 			return h.startFilter(key, pluginDisplayName(name, plugin),
-				func(s *pluginStartupState) (filter.HTTPFilter, error) {
+				func(s *startup) (filter.HTTPFilter, error) {
 					f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 					if err == nil {
 						fromprogram.KeepAliveWithFilter(f, s)
@@ -291,7 +291,7 @@ type noopPluginPlaceholder struct {
 
 func newNoopPluginPlaceholder(name string, notes ...string) *noopPluginPlaceholder {
 	return &noopPluginPlaceholder{
-		Noop: filter.Noop{ConfiguredFilterName: filter.ConfiguredFilterName(name), ConfigWarningList: notes},
+		Noop: filter.Noop{Named: filter.Named(name), ConfigWarningList: notes},
 	}
 }
 

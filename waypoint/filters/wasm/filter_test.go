@@ -53,12 +53,12 @@ func TestOnlyFailOpenBypassesUnavailablePlugin(t *testing.T) {
 				t.Errorf("%s %v: message = %q, want it to name %q", kind, c.plugin, msg, name)
 			}
 		}
-		h, err := NewHTTPFilterCompiler(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})
+		h, err := NewHTTPCompiler(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})
 		check("HTTP", h, err)
 		n, err := NewNetworkFilterCompiler().New("filter", &networkv3.Wasm{Config: c.plugin})
 		check("network", n, err)
 	}
-	if _, err := NewHTTPFilterCompiler(Options{}).New("filter", proto.Message(nil)); err == nil {
+	if _, err := NewHTTPCompiler(Options{}).New("filter", proto.Message(nil)); err == nil {
 		t.Error("New() without a config succeeded, want an error")
 	}
 }

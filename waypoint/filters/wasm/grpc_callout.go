@@ -24,10 +24,10 @@ import (
 // tracks the call until it ends or the plugin cancels it. After that, no more
 // events are delivered for the call.
 type grpcCallState struct {
-	cancel                       context.CancelFunc
-	sendQueue                    chan grpcSendItem // nil for a unary call
-	unsentBytes                  atomic.Int64
-	unsentBytesMemoryReservation *filter.MemoryReservation // reserves unsentBytes
+	cancel            context.CancelFunc
+	sendQueue         chan grpcSendItem // nil for a unary call
+	unsentBytes       atomic.Int64
+	unsentReservation *filter.MemoryReservation // reserves unsentBytes
 }
 
 // A grpcSendItem is a message that a plugin sends on a gRPC stream, the end of
@@ -138,8 +138,8 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 		return got
 	}
 	d := &grpcCallState{
-		sendQueue:                    make(chan grpcSendItem, maxUnsentMessages),
-		unsentBytesMemoryReservation: filter.NewMemoryReservation(in.plugin.host.Budget),
+		sendQueue:         make(chan grpcSendItem, maxUnsentMessages),
+		unsentReservation: filter.NewReservation(in.plugin.host.Budget),
 	}
 	return in.startCallout(d, 0, 0, a[8], func(ctx context.Context, token uint64) {
 		in.runGRPCStream(ctx, service, method, token, d)
@@ -151,7 +151,7 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 func (in *moduleInstance) runGRPCStream(
 	ctx context.Context, service *rpc.GRPCService, method string, token uint64, d *grpcCallState,
 ) {
-	defer d.unsentBytesMemoryReservation.Close()
+	defer d.unsentReservation.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
 		in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
@@ -174,7 +174,7 @@ func (in *moduleInstance) runGRPCStream(
 			if s.message != nil {
 				_ = stream.Send(s.message) // receiveGRPCStream reports errors
 				d.unsentBytes.Add(-s.sizeBytes)
-				d.unsentBytesMemoryReservation.Grow(-int(s.sizeBytes))
+				d.unsentReservation.Grow(-int(s.sizeBytes))
 			}
 			if s.endStream {
 				_ = stream.CloseSend() // receiveGRPCStream reports errors
@@ -227,8 +227,8 @@ func (in *moduleInstance) deliverGRPCClose(token uint64, a *calloutResult) {
 func (d *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
 	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
-		!d.unsentBytesMemoryReservation.Grow(int(s.sizeBytes)) {
-		return in.failRequestForExceededLimit("unsent gRPC messages")
+		!d.unsentReservation.Grow(int(s.sizeBytes)) {
+		return in.failOverLimit("unsent gRPC messages")
 	}
 	d.unsentBytes.Add(s.sizeBytes)
 	d.sendQueue <- s

@@ -27,9 +27,9 @@ const (
 func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapHTTPCallResponseHeaders, mapType == mapGRPCInitialMetadata:
-		return callout.NewHeaderView(in.currentCalloutResponse().responseHead), true
+		return callout.NewHeaderView(in.calloutResponse().responseHead), true
 	case mapType == mapHTTPCallResponseTrailers, mapType == mapGRPCTrailingMetadata:
-		return callout.HeaderView{Fields: in.currentCalloutResponse().trailers}, true
+		return callout.HeaderView{Fields: in.calloutResponse().trailers}, true
 	case mapType >= numHeaderMaps, s == nil:
 		return m, false
 	case s.inLogPhase && mapType == mapRequestHeaders:
@@ -39,7 +39,7 @@ func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, re
 	case s.inLogPhase:
 		return m, true
 	case mapType%2 == 0:
-		return callout.NewHeaderView(s.stateByDirection[mapType/2].headersBeingProcessed), false
+		return callout.NewHeaderView(s.stateByDirection[mapType/2].head), false
 	default:
 		return callout.HeaderView{Fields: s.stateByDirection[mapType/2].trailers}, false
 	}
@@ -54,10 +54,10 @@ func mutableHeaderMap(in *moduleInstance, mapType uint64) (callout.HeaderView, b
 		return m, false
 	}
 	in.chargeHostCopyBytes(m.Fields.Len()) // each change scans all headers
-	if s := in.currentStream; mapType == mapRequestHeaders && s.runningOnRequestGoroutine {
+	if s := in.currentStream; mapType == mapRequestHeaders && s.synchronous {
 		s.exchange.ClearRoute()
 	}
-	m.AllowContentLengthChange = true
+	m.AllowLengthChange = true
 	return m, true
 }
 
@@ -105,10 +105,10 @@ func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveMemoryForHeadersOrReply(int(a[2])) { // a 32-bit argument
+	if !in.reserveHeaders(int(a[2])) { // a 32-bit argument
 		return statusInternalFailure
 	}
-	length, had := m.Fields.LookupFirstValue(header.ContentLength)
+	length, had := m.Fields.LookupFirst(header.ContentLength)
 	m.Fields.DelFunc(func(f *header.Field) bool {
 		return !callout.IsFramingHeader(f.Name) || f.Name == "content-length"
 	})
@@ -140,7 +140,7 @@ func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveMemoryForHeadersOrReply(len(name) + len(value)) {
+	if !in.reserveHeaders(len(name) + len(value)) {
 		return statusInternalFailure
 	}
 	if name == "content-length" {

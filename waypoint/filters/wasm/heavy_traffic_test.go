@@ -22,7 +22,7 @@ import (
 // request for the given work, and returns the reason for its local reply, or "".
 func startWorker(t *testing.T) (*httpFilter, func(work string) string) {
 	t.Helper()
-	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{MemoryLimit: mebibytes(1024)}), "wasm",
+	f, err := compilePlugin(t, NewHTTPCompiler(Options{MemoryLimit: mebibytes(1024)}), "wasm",
 		filePluginConfig(t, "wat/work.wasm", ""))
 	testutil.NoError(t, err)
 	plugin := f.(*httpFilter)
@@ -30,7 +30,7 @@ func startWorker(t *testing.T) (*httpFilter, func(work string) string) {
 		x := filtertest.New("GET", "/", "x: "+work)
 		defer plugin.Finish(x)
 		plugin.Request(x)
-		return x.TakePendingLocalReply().Reason
+		return x.TakeReply().Reason
 	}
 }
 
@@ -72,17 +72,17 @@ func TestFullSharedDataRecovers(t *testing.T) {
 	store := &f.plugin.host.sharedData
 	active := [2]string{"", "\x01\x00\x00\x00"}
 	store.lastEviction = time.Time{}
-	for key, v := range store.valuesByVMAndKey {
+	for key, v := range store.values {
 		if key != active {
 			v.lastUsed = v.lastUsed.Add(-minIdleBeforeEviction)
-			store.valuesByVMAndKey[key] = v
+			store.values[key] = v
 		}
 	}
 	if got := send("s10000"); got != "" {
 		t.Errorf("storing values failed with %q after others became idle, want it to pass", got)
 	}
-	if _, kept := store.valuesByVMAndKey[active]; !kept || len(store.valuesByVMAndKey) < 40_000 {
-		t.Errorf("%d keys remain, and the active one: %t; want it and most others", len(store.valuesByVMAndKey), kept)
+	if _, kept := store.values[active]; !kept || len(store.values) < 40_000 {
+		t.Errorf("%d keys remain, and the active one: %t; want it and most others", len(store.values), kept)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestLargeModuleLoadsAfterOversizedOne(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "large.wasm")
 	config := filePluginConfig(t, "", "")
 	config.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_Filename{Filename: path}
-	c := NewHTTPFilterCompiler(Options{MemoryLimit: mebibytes(1024)})
+	c := NewHTTPCompiler(Options{MemoryLimit: mebibytes(1024)})
 	testutil.NoError(t, os.WriteFile(path, nil, 0o600))
 	testutil.NoError(t, os.Truncate(path, 129<<20))
 	if _, err := compilePlugin(t, c, "wasm", config); err == nil || !strings.Contains(err.Error(), "one eighth") {

@@ -53,7 +53,7 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	c.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_InlineBytes{
 		InlineBytes: []byte(module),
 	}
-	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
+	f, err := compilePlugin(t, NewHTTPCompiler(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 		if minimalPlugin(t, strings.Repeat("x", 8000), infiniteLoopCode(code)).Request(x) != filter.Stop {
 			t.Fatalf("%s: Request() did not return Stop, want the request stopped", name)
 		}
-		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
+		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
 			t.Errorf(`%s: reply = %+v, want 503 for "too many host calls"`, name, r)
 		}
 	}
@@ -84,10 +84,10 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 // plugin that copies many bytes for every request must keep running.
 func TestByteCopyLimitResetsForEachPluginCallback(t *testing.T) {
 	f := minimalPlugin(t, "", bytecodeCallingHostFunc(getRandomImportIndex, 0, 8000))
-	for i := range 2 * maxCopyBytesPerCallback / 8000 {
+	for i := range 2 * maxCallbackCopyBytes / 8000 {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Continue {
-			t.Fatalf("request %d: Request() replied %+v, want Continue", i, x.TakePendingLocalReply())
+			t.Fatalf("request %d: Request() replied %+v, want Continue", i, x.TakeReply())
 		}
 		f.Finish(x)
 	}

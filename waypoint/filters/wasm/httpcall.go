@@ -41,14 +41,14 @@ type calloutResult struct {
 	statusMessage string
 }
 
-// currentCalloutResponse returns the call result that is being delivered to the
+// calloutResponse returns the call result that is being delivered to the
 // plugin, or the zero value if there is none.
-func (in *moduleInstance) currentCalloutResponse() calloutResult {
-	return *cmp.Or(in.calloutResultBeingDelivered, &calloutResult{})
+func (in *moduleInstance) calloutResponse() calloutResult {
+	return *cmp.Or(in.calloutResult, &calloutResult{})
 }
 
 func handleProxyGetStatus(in *moduleInstance, a []uint64) abiStatus {
-	now := in.currentCalloutResponse()
+	now := in.calloutResponse()
 	if got := in.writeUint32(a[0], now.status); got != statusOK {
 		return got
 	}
@@ -67,14 +67,14 @@ func (in *moduleInstance) startCallout(
 ) abiStatus {
 	p := in.plugin
 	if p.calloutsInFlight.Load() >= maxConcurrentCalls {
-		return in.failRequestForExceededLimit("concurrent calls")
+		return in.failOverLimit("concurrent calls")
 	}
 	token := p.lastCalloutToken.Add(1)
 	if got := in.writeUint32(tokenAt, token); got != statusOK {
 		return got
 	}
 	if !p.host.Budget.TryReserve(int64(size)) {
-		return in.failRequestForExceededLimit("buffered data")
+		return in.failOverLimit("buffered data")
 	}
 	p.calloutsInFlight.Add(1)
 	var ctx context.Context
@@ -132,19 +132,19 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 	// part of the cluster's name.
 	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
 	s, maxBody := in.currentStream, minCalloutBodyLimitBytes
-	if s != nil && s.runningOnRequestGoroutine {
+	if s != nil && s.synchronous {
 		s.exchange.InjectTrace(q)
 		maxBody = max(maxBody, s.exchange.BodyLimit())
 	}
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
 	return in.startCallout(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
 		func(ctx context.Context, token uint64) { // a 32-bit argument
-			memory := filter.NewMemoryReservation(in.plugin.host.Budget)
+			memory := filter.NewReservation(in.plugin.host.Budget)
 			defer memory.Close()
 			head, text, err := rpc.DoHTTPWithLimit(ctx, clusters, cluster, q, body,
 				rpc.ResponseBodyLimit{MaxBytes: maxBody, ReserveMemory: memory.Grow})
 			if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
-				s.reply503ForExceededLimit("the response to an HTTP call")
+				s.replyOverLimit("the response to an HTTP call")
 				in.unlock()
 			}
 			if err != nil && ctx.Err() != nil { // Envoy also synthesizes a 504 on timeout

@@ -42,9 +42,9 @@ const (
 	numCallbacks
 )
 
-// requestAndResponseCallbacks lists the callbacks for the headers, body and
-// trailers of a message, indexed by direction.
-var requestAndResponseCallbacks = [...]struct{ head, body, trailers pluginCallback }{
+// httpCallbacks lists the callbacks for the headers, body and trailers of a
+// message, indexed by direction.
+var httpCallbacks = [...]struct{ head, body, trailers pluginCallback }{
 	directionRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
 	directionResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
 }
@@ -108,10 +108,10 @@ type moduleInstance struct {
 	startupMemoryBytes int64
 
 	// The following fields are guarded by mu.
-	callbackArgsBuf         [8]uint64
-	allocFuncArgsBuf        [1]uint64 // argument and result of alloc
-	remainingCopyQuotaBytes int       // see maxCopyBytesPerCallback
-	isStartingUp            bool      // the start-up limits apply
+	callbackArgsBuf  [8]uint64
+	allocFuncArgsBuf [1]uint64 // argument and result of alloc
+	copyQuota        int       // see maxCallbackCopyBytes
+	isStartingUp     bool      // the start-up limits apply
 	// shutdownDone is closed by proxy_done. It is nil unless the host is
 	// waiting for that call.
 	shutdownDone       chan struct{}
@@ -120,14 +120,14 @@ type moduleInstance struct {
 	// currentStream is the request that host functions act on, or nil for the
 	// root context. It is the request of the running callback, unless the
 	// plugin has selected another context.
-	currentStream               *streamContext
-	grpcCalls                   map[uint64]*grpcCallState // gRPC calls in flight, by token
-	calloutResultBeingDelivered *calloutResult            // the result being delivered, or nil
+	currentStream *streamContext
+	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
+	calloutResult *calloutResult            // the result being delivered, or nil
 	// currentConfigBuffer is the configuration that the plugin may read now.
-	// currentConfigBufferType is its buffer type: bufferVMConfig or
+	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
-	currentConfigBuffer     []byte
-	currentConfigBufferType uint64
+	currentConfigBuffer []byte
+	configBufferType    uint64
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
@@ -166,7 +166,7 @@ func (in *moduleInstance) instantiateModule() error {
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.isStartingUp, in.remainingCopyQuotaBytes = true, maxCopyBytesDuringStartup
+	in.isStartingUp, in.copyQuota = true, maxStartupCopyBytes
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
 		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig().WithRandSource(pluginRandomReader{in}))
 	if err != nil {
@@ -234,7 +234,7 @@ func (in *moduleInstance) shutDown() {
 	}
 	done := make(chan struct{})
 	in.shutdownDone = done
-	finished, err := in.invokePluginCallback(nil, onDone, rootContextID)
+	finished, err := in.invoke(nil, onDone, rootContextID)
 	if err == nil && finished == 0 && in.plugin.module.hasCallback[onDone] {
 		in.unlock()
 		select {
@@ -245,7 +245,7 @@ func (in *moduleInstance) shutDown() {
 	}
 	defer in.unlock()
 	if !in.terminated.Load() {
-		_, err = in.invokePluginCallback(nil, onDelete, rootContextID)
+		_, err = in.invoke(nil, onDelete, rootContextID)
 	}
 	if err != nil {
 		in.plugin.reportError(err)
@@ -274,33 +274,33 @@ func (in *moduleInstance) initialize() error {
 	}
 	for _, name := range entryPoints {
 		if f := in.wazeroModule.ExportedFunction(name); f != nil {
-			in.setCallLimits(meter.CPUTimeSlicesAtStartup, maxCopyBytesDuringStartup)
+			in.setCallLimits(meter.StartupSlices, maxStartupCopyBytes)
 			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
 			if _, err := f.Call(in, args...); err != nil {
 				return in.describeError(err)
 			}
 		}
 	}
-	if _, err := in.invokePluginCallback(nil, onContextCreate, rootContextID, 0); err != nil {
+	if _, err := in.invoke(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.currentConfigBuffer, in.currentConfigBufferType = in.plugin.vmConfig, bufferVMConfig
-	ok, err := in.invokePluginCallback(nil, onVMStart, rootContextID, uint64(len(in.currentConfigBuffer)))
+	in.currentConfigBuffer, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
+	ok, err := in.invoke(nil, onVMStart, rootContextID, uint64(len(in.currentConfigBuffer)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.currentConfigBuffer, in.currentConfigBufferType = in.plugin.config, bufferPluginConfig
-		ok, err = in.invokePluginCallback(nil, onConfigure, rootContextID, uint64(len(in.currentConfigBuffer)))
+		in.currentConfigBuffer, in.configBufferType = in.plugin.config, bufferPluginConfig
+		ok, err = in.invoke(nil, onConfigure, rootContextID, uint64(len(in.currentConfigBuffer)))
 	}
-	in.currentConfigBuffer, in.currentConfigBufferType = nil, 0
+	in.currentConfigBuffer, in.configBufferType = nil, 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}
 	return err
 }
 
-// invokePluginCallback calls the plugin's callback e for the request s, or for
-// the root context if s is nil. It returns 0 if the plugin does not export the
-// callback. An error terminates the instance. The caller must hold in.mu.
-func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
+// invoke calls the plugin's callback e for the request s, or for the root
+// context if s is nil. It returns 0 if the plugin does not export the callback.
+// An error terminates the instance. The caller must hold in.mu.
+func (in *moduleInstance) invoke(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
 	f := in.callbacks[e]
 	if f == nil {
 		if in.terminated.Load() {
@@ -314,13 +314,13 @@ func (in *moduleInstance) invokePluginCallback(s *streamContext, e pluginCallbac
 	}
 	switch {
 	case in.isStartingUp:
-		in.setCallLimits(meter.CPUTimeSlicesAtStartup, maxCopyBytesDuringStartup)
+		in.setCallLimits(meter.StartupSlices, maxStartupCopyBytes)
 	case s != nil:
-		in.setCallLimits(maxCPUTimeSlicesPerCallback+
-			min(s.bodyBytesShownToPlugin/bodyBytesPerExtraCPUSlice, maxExtraCPUSlicesForBody),
-			maxCopyBytesPerCallback+4*s.bodyBytesShownToPlugin)
+		in.setCallLimits(maxCallbackSlices+
+			min(s.visibleBody/bodyBytesPerSlice, maxBodySlices),
+			maxCallbackCopyBytes+4*s.visibleBody)
 	default:
-		in.setCallLimits(maxCPUTimeSlicesPerCallback, maxCopyBytesPerCallback)
+		in.setCallLimits(maxCallbackSlices, maxCallbackCopyBytes)
 	}
 	in.currentStream = s
 	copy(in.callbackArgsBuf[:], args)
@@ -405,11 +405,11 @@ func (in *moduleInstance) invokeRootCallback(
 	if shouldDeliver != nil && !shouldDeliver() {
 		return
 	}
-	in.calloutResultBeingDelivered = a
-	if _, err := in.invokePluginCallback(nil, e, args...); err != nil {
+	in.calloutResult = a
+	if _, err := in.invoke(nil, e, args...); err != nil {
 		in.plugin.reportError(err)
 	}
-	in.calloutResultBeingDelivered = nil
+	in.calloutResult = nil
 }
 
 // setOnTickTimerPeriod replaces the plugin's timer with one that calls

@@ -29,7 +29,7 @@ func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
-	done := make(chan filter.FilterChainAction)
+	done := make(chan filter.Action)
 	go func() { done <- f.Request(waits) }()
 	in := lockSoleInstance(t, f)
 	for len(in.streamContextsByID) == 0 {
@@ -42,7 +42,7 @@ func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	f.Request(filtertest.New("GET", "/", "x-do: panic"))
 	select {
 	case a := <-done:
-		if a != filter.Stop || waits.TakePendingLocalReply().Status != 503 {
+		if a != filter.Stop || waits.TakeReply().Status != 503 {
 			t.Error("the paused request did not get a 503 after the crash")
 		}
 	case <-time.After(time.Minute):
@@ -61,10 +61,10 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
 	f.Request(x)
-	x.Response = &message.Head{Status: x.TakePendingLocalReply().Status}
+	x.Response = &message.Head{Status: x.TakeReply().Status}
 	f.Response(x)
 	if x.HasReply() {
-		t.Errorf("got another failure reply %+v, want none", x.TakePendingLocalReply())
+		t.Errorf("got another failure reply %+v, want none", x.TakeReply())
 	}
 }
 
@@ -135,13 +135,13 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	f.Request(x)
 	in := lockSoleInstance(t, f)
-	in.currentStream, _ = x.FilterPrivateData(f).(*streamContext)
+	in.currentStream, _ = x.PrivateData(f).(*streamContext)
 	closeStream(in, []uint64{directionResponse})
 	in.currentStream = nil
 	in.unlock()
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
-	if r := x.TakePendingLocalReply(); r.Status != 503 {
+	if r := x.TakeReply(); r.Status != 503 {
 		t.Errorf("reply = %+v, want 503", r)
 	}
 }
@@ -199,7 +199,7 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("POST", "/", "x-do: request-body")
 	f.Request(x)
-	s, _ := x.FilterPrivateData(f).(*streamContext)
+	s, _ := x.PrivateData(f).(*streamContext)
 	from := make(channelBodySource, 1)
 	body := newPluginBody(s, directionRequest, from)
 	from <- "hello"
@@ -242,7 +242,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	f.Request(x)
 	in := lockSoleInstance(t, f)
 	defer in.unlock()
-	in.currentStream, _ = x.FilterPrivateData(f).(*streamContext)
+	in.currentStream, _ = x.PrivateData(f).(*streamContext)
 	defer func() { in.currentStream = nil }()
 	long := uint64(1000)
 	set, defined := 0, 0
@@ -277,12 +277,12 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
 	from := &bodyWithTrailers{channelBodySource: make(channelBodySource, 1)}
-	from.trailers.SetByLowercaseName("x-sum", "1")
+	from.trailers.SetByName("x-sum", "1")
 	from.channelBodySource <- "hello"
 	close(from.channelBodySource)
 	received := make(chan string, 1)
 	go func() {
-		received <- readBodyOrError(t, newPluginBody(x.FilterPrivateData(f).(*streamContext), directionResponse, from))
+		received <- readBodyOrError(t, newPluginBody(x.PrivateData(f).(*streamContext), directionResponse, from))
 	}()
 	select {
 	case got := <-received:

@@ -27,9 +27,9 @@ func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained in
 	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
 }
 
-// A pluginMemoryBudget limits the long-lived memory of all Wasm plugins:
-// compiled modules, instances and shared data. The limit is half of the
-// process's memory limit.
+// A memoryBudget limits the long-lived memory of all Wasm plugins: compiled
+// modules, instances and shared data. The limit is half of the process's memory
+// limit.
 //
 // Short peaks may reach three quarters. They occur while a module is compiled,
 // and while an instance's growing linear memory is copied to a larger
@@ -37,23 +37,23 @@ func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained in
 //
 // Per-request memory is not counted here, but in the proxy's budget for
 // buffers.
-type pluginMemoryBudget struct {
+type memoryBudget struct {
 	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
-	mu                       sync.Mutex
-	memoryReleasedCond       sync.Cond // signals that transient has decreased
-	usedBytes                int64
-	temporarilyReservedBytes int64
+	mu                 sync.Mutex
+	memoryReleasedCond sync.Cond // signals that transient has decreased
+	usedBytes          int64
+	scratchBytes       int64
 }
 
-func newMemoryPool(limit func() int64) *pluginMemoryBudget {
-	p := &pluginMemoryBudget{processMemoryLimitFunc: limit}
+func newMemoryPool(limit func() int64) *memoryBudget {
+	p := &memoryBudget{processMemoryLimitFunc: limit}
 	p.memoryReleasedCond.L = &p.mu
 	return p
 }
 
 // processMemoryLimit returns the memory limit of the process.
-func (p *pluginMemoryBudget) processMemoryLimit() int64 {
+func (p *memoryBudget) processMemoryLimit() int64 {
 	if p.processMemoryLimitFunc != nil {
 		if limit := p.processMemoryLimitFunc(); limit > 0 {
 			return limit
@@ -78,7 +78,7 @@ func (e *memoryError) Error() string {
 // is additional memory that the caller needs only briefly, such as for a copy.
 // It must be available now, but is not reserved. If there is not enough memory,
 // reserve returns a *memoryError that mentions purpose.
-func (p *pluginMemoryBudget) reserve(purpose string, n, extra int64) error {
+func (p *memoryBudget) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	limit := p.processMemoryLimit()
@@ -89,7 +89,7 @@ func (p *pluginMemoryBudget) reserve(purpose string, n, extra int64) error {
 	return nil
 }
 
-func (p *pluginMemoryBudget) release(n int64) {
+func (p *memoryBudget) release(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.usedBytes -= n
@@ -100,7 +100,7 @@ func (p *pluginMemoryBudget) release(n int64) {
 // Extra instances only add throughput. They may therefore bring the pool's
 // usage to at most a third of the process's memory limit, which leaves memory
 // for other plugins to start.
-func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
+func (p *memoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usedBytes+n <= p.processMemoryLimit()/3
@@ -110,7 +110,7 @@ func (p *pluginMemoryBudget) hasMemoryForAnotherInstance(n int64) bool {
 // If other calls of runWithReservedMemory are using the needed memory, this
 // call waits for them to finish. If the pool's long-lived reservations leave
 // less than n bytes, f is not called, and the result is a *memoryError.
-func (p *pluginMemoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
+func (p *memoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
 		limit := p.processMemoryLimit()
@@ -119,12 +119,12 @@ func (p *pluginMemoryBudget) runWithReservedMemory(purpose string, n int64, f fu
 			p.mu.Unlock()
 			return &memoryError{purpose, n, free, limit}
 		}
-		if n <= free-p.temporarilyReservedBytes {
+		if n <= free-p.scratchBytes {
 			break
 		}
 		p.memoryReleasedCond.Wait()
 	}
-	p.temporarilyReservedBytes += n
+	p.scratchBytes += n
 	p.mu.Unlock()
 	defer func() {
 		if n > p.processMemoryLimit()/8 {
@@ -134,7 +134,7 @@ func (p *pluginMemoryBudget) runWithReservedMemory(purpose string, n int64, f fu
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.temporarilyReservedBytes -= n
+		p.scratchBytes -= n
 		p.memoryReleasedCond.Broadcast()
 	}()
 	f()
@@ -148,7 +148,7 @@ func garbageCollectUnusedPlugins() { runtime.GC() }
 // linearMemory is the Wasm linear memory of an instance. It implements wazero's
 // allocator interfaces in order to account for growth.
 type linearMemory struct {
-	pool          *pluginMemoryBudget
+	pool          *memoryBudget
 	initialBytes  int64
 	buffer        []byte
 	reservedBytes int64 // in the pool, including the instance's overhead
@@ -156,7 +156,7 @@ type linearMemory struct {
 
 // newLinearMemory reserves the memory that a new instance of a module of the
 // given size needs, and returns its linear memory.
-func newLinearMemory(pool *pluginMemoryBudget, size meter.ModuleSize) (*linearMemory, error) {
+func newLinearMemory(pool *memoryBudget, size meter.ModuleSize) (*linearMemory, error) {
 	m := &linearMemory{
 		pool: pool, initialBytes: size.InitialMemoryBytes,
 		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes,

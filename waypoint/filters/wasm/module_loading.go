@@ -36,13 +36,13 @@ type module struct {
 
 	// calledUnimplementedFuncs holds the names of the unimplemented host
 	// functions that the module has called.
-	calledUnimplementedFuncs     sync.Map
-	unimplementedHostFuncsCalled atomic.Int32
+	calledUnimplementedFuncs sync.Map
+	unimplementedCalls       atomic.Int32
 }
 
 // compileWithinMemoryLimit compiles a module and reserves its memory from pool.
 // It returns a *memoryError if the pool has too little memory.
-func compileWithinMemoryLimit(pool *pluginMemoryBudget, bytes []byte) (m *module, err error) {
+func compileWithinMemoryLimit(pool *memoryBudget, bytes []byte) (m *module, err error) {
 	size, err := meter.MeasureModuleSize(bytes)
 	if err != nil {
 		return nil, err
@@ -211,7 +211,7 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 func reloadVersion(c *wasmv3.VmConfig) string {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	if remote := c.GetCode().GetRemote(); remote != nil {
-		url, policy := remote.GetHttpUri().GetUri(), env[istioAgentEnvVarPrefix+"WASM_IMAGE_PULL_POLICY"]
+		url, policy := remote.GetHttpUri().GetUri(), env[agentEnvPrefix+"WASM_IMAGE_PULL_POLICY"]
 		image := strings.HasPrefix(url, "oci:")
 		// As in Istio, the default is IfNotPresent, except for images tagged
 		// "latest".
@@ -221,7 +221,7 @@ func reloadVersion(c *wasmv3.VmConfig) string {
 			return ""
 		}
 	}
-	return env[istioAgentEnvVarPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
+	return env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
 }
 
 // loadModule returns the state that tracks the fetching and compiling of a

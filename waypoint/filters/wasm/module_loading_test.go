@@ -74,7 +74,7 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	defer server.Close()
 	defer close(testEnded)
 	secrets := &Secrets{}
-	c := NewHTTPFilterCompiler(Options{PullSecrets: secrets})
+	c := NewHTTPCompiler(Options{PullSecrets: secrets})
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
 	if err != nil {
 		t.Fatal(err)
@@ -96,12 +96,12 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
 	var waits *pluginNotReadyError
-	if !errors.As(err, &waits) || waits.awaitedResource.DelaysConfigActivation {
+	if !errors.As(err, &waits) || waits.awaitedResource.DelaysActivation {
 		t.Fatal(err)
 	}
 	stalled.Store(true) // otherwise the new fetch could fail before New returns
 	if _, err := c.New("private", with("new")); !errors.As(err, &waits) ||
-		!waits.awaitedResource.DelaysConfigActivation {
+		!waits.awaitedResource.DelaysActivation {
 		t.Errorf("with a new secret, got %v, want a fetch in progress", err)
 	}
 }
@@ -150,7 +150,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
 	waits := fetching.awaitedResource
-	if !waits.DelaysConfigActivation || waits.IsDoneLoading() {
+	if !waits.DelaysActivation || waits.IsDoneLoading() {
 		t.Errorf("awaited resource = %+v, want it still loading and delaying the config", waits)
 	}
 	close(open)
@@ -162,7 +162,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 
 	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
 	var fetchErr *pluginNotReadyError
-	if !errors.As(err, &fetchErr) || fetchErr.awaitedResource.DelaysConfigActivation ||
+	if !errors.As(err, &fetchErr) || fetchErr.awaitedResource.DelaysActivation ||
 		!strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
 	}
@@ -202,8 +202,8 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 			return h.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
 				&wasmv3.VmConfig{Code: code, EnvironmentVariables: &wasmv3.EnvironmentVariables{
 					KeyValues: map[string]string{
-						istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
-						istioAgentEnvVarPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
+						agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
 					},
 				}})
 		}
@@ -217,7 +217,7 @@ func TestLogOmitsCredentials(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	host, log := server.Listener.Addr().String(), &testutil.Buffer{}
-	c := NewHTTPFilterCompiler(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
+	c := NewHTTPCompiler(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
 	_, _ = compilePlugin(t, c, "wasm",
 		remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
 	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {
@@ -237,12 +237,12 @@ func TestAgentVariablesDoNotRestartPlugin(t *testing.T) {
 	for policy, wantFetches := range map[string]int32{"IfNotPresent": 1, "Always": 3} {
 		fetches.Store(0)
 		secrets := &Secrets{}
-		c := NewHTTPFilterCompiler(Options{PullSecrets: secrets})
+		c := NewHTTPCompiler(Options{PullSecrets: secrets})
 		compile := func(config, version, secret string) filter.HTTPFilter {
 			p := remotePluginConfig(t, server.URL, config)
 			p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{KeyValues: map[string]string{
-				istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_POLICY":       policy,
-				istioAgentEnvVarPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+				agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       policy,
+				agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
 				pullSecretEnv: secrets.store(secret),
 			}}
 			f, err := compilePlugin(t, c, "ext", p)

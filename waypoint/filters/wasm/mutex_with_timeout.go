@@ -8,7 +8,7 @@ import (
 // An instanceLock is a mutex that supports a timeout. An uncontended lock costs
 // a few nanoseconds, compared with fifty for a channel.
 type instanceLock struct {
-	goroutinesHoldingOrWaiting atomic.Int32 // the holder plus the waiters
+	contenders atomic.Int32 // the holder plus the waiters
 	// handoffChan passes the lock from its holder to one waiter. It has
 	// capacity 1.
 	handoffChan  chan struct{}
@@ -18,15 +18,15 @@ type instanceLock struct {
 // newAlreadyAcquiredLock returns a lock that the caller already holds.
 func newAlreadyAcquiredLock() *instanceLock {
 	g := &instanceLock{handoffChan: make(chan struct{}, 1)}
-	g.goroutinesHoldingOrWaiting.Store(1)
+	g.contenders.Store(1)
 	return g
 }
 
 // tryLock acquires the lock if it is free, and reports whether it did.
-func (g *instanceLock) tryLock() bool { return g.goroutinesHoldingOrWaiting.CompareAndSwap(0, 1) }
+func (g *instanceLock) tryLock() bool { return g.contenders.CompareAndSwap(0, 1) }
 
 func (g *instanceLock) lock() {
-	if g.goroutinesHoldingOrWaiting.Add(1) > 1 {
+	if g.contenders.Add(1) > 1 {
 		<-g.handoffChan
 	}
 }
@@ -34,7 +34,7 @@ func (g *instanceLock) lock() {
 // lockWithin acquires the lock and returns true. It returns false without the
 // lock if one holder keeps the lock for the whole given duration.
 func (g *instanceLock) lockWithin(limit time.Duration) bool {
-	if g.goroutinesHoldingOrWaiting.Add(1) == 1 {
+	if g.contenders.Add(1) == 1 {
 		return true
 	}
 	for stuck := false; !stuck; {
@@ -46,8 +46,8 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 			stuck = g.handoffCount.Load() == before
 		}
 	}
-	for n := g.goroutinesHoldingOrWaiting.Load(); n > 1; n = g.goroutinesHoldingOrWaiting.Load() {
-		if g.goroutinesHoldingOrWaiting.CompareAndSwap(n, n-1) {
+	for n := g.contenders.Load(); n > 1; n = g.contenders.Load() {
+		if g.contenders.CompareAndSwap(n, n-1) {
 			return false
 		}
 	}
@@ -56,7 +56,7 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 }
 
 func (g *instanceLock) unlock() {
-	if g.goroutinesHoldingOrWaiting.Add(-1) > 0 {
+	if g.contenders.Add(-1) > 0 {
 		g.handoffCount.Add(1)
 		g.handoffChan <- struct{}{}
 	}

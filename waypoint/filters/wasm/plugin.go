@@ -63,7 +63,7 @@ func newPlugin(h *pluginManager, m *module, name string, c *wasmv3.PluginConfig)
 	}
 	p.environment = map[string]string{}
 	for key, value := range c.GetVmConfig().GetEnvironmentVariables().GetKeyValues() {
-		if !strings.HasPrefix(key, istioAgentEnvVarPrefix) {
+		if !strings.HasPrefix(key, agentEnvPrefix) {
 			p.environment[key] = value
 		}
 	}
@@ -234,7 +234,7 @@ func (p *configuredPlugin) reportError(err error) {
 func (p *configuredPlugin) recordUnimplementedHostCall(function string) {
 	if _, known := p.module.calledUnimplementedFuncs.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
-		p.module.unimplementedHostFuncsCalled.Add(1)
+		p.module.unimplementedCalls.Add(1)
 		p.host.notifyChange()
 	}
 }

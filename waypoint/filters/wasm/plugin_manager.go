@@ -55,18 +55,18 @@ type pluginManager struct {
 	Options
 	// moduleFetchesBySource holds the fetches by source and pull secret.
 	// loadedModules holds the successful ones by source alone.
-	moduleFetchesBySource filter.WeakPointerMap[string, moduleLoadState]
-	loadedModules         filter.WeakPointerMap[string, moduleLoadState]
-	modulesByContent      filter.WeakPointerMap[[sha256.Size]byte, module]
+	moduleFetchesBySource filter.WeakMap[string, moduleLoadState]
+	loadedModules         filter.WeakMap[string, moduleLoadState]
+	modulesByContent      filter.WeakMap[[sha256.Size]byte, module]
 	sharedData            crossPluginStore
 	customMetrics         metricRegistry
 	fetchRetryDelay       time.Duration // initial delay before retrying a fetch
 
-	memory *pluginMemoryBudget
+	memory *memoryBudget
 
 	// Running plugins, by name and configuration.
-	runningPluginCache   filter.WeakPointerMap[string, httpFilter]
-	startupStateByPlugin filter.WeakPointerMap[pluginStartupKey, pluginStartupState]
+	runningPluginCache   filter.WeakMap[string, httpFilter]
+	startupStateByPlugin filter.WeakMap[pluginStartupKey, startup]
 	startingPluginCount  atomic.Int32 // startups in their first attempt
 }
 

@@ -16,10 +16,10 @@ import (
 // chains.
 const synchronousStartTimeout = 250 * time.Millisecond
 
-// A pluginStartupState holds the progress and the result of starting a Wasm
-// plugin in the background. The resulting filter keeps a reference to it, so a
-// plugin starts only once for as long as its configuration is in use.
-type pluginStartupState struct {
+// A startup holds the progress and the result of starting a Wasm plugin in the
+// background. The resulting filter keeps a reference to it, so a plugin starts
+// only once for as long as its configuration is in use.
+type startup struct {
 	result atomic.Pointer[startupResult] // nil until the first attempt ends
 	// A chain has been compiled without a filter.
 	isAwaitedByFilterChain atomic.Bool
@@ -48,12 +48,12 @@ type pluginStartupKey struct {
 // argument in the filter. That reference keeps the cache entry alive, so the
 // plugin is not started a second time.
 func (h *pluginManager) startFilter(
-	key pluginStartupKey, name string, create func(*pluginStartupState) (filter.HTTPFilter, error),
+	key pluginStartupKey, name string, create func(*startup) (filter.HTTPFilter, error),
 ) (filter.HTTPFilter, error) {
 	var launch bool
-	s, _ := h.startupStateByPlugin.GetOrCreate(key, func() (*pluginStartupState, error) {
+	s, _ := h.startupStateByPlugin.GetOrCreate(key, func() (*startup, error) {
 		launch = true
-		return &pluginStartupState{firstAttemptDone: make(chan struct{})}, nil
+		return &startup{firstAttemptDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
 	wait := launch && h.startingPluginCount.Add(1) == 1
@@ -78,7 +78,7 @@ func (h *pluginManager) startFilter(
 	}
 	switch {
 	case got == nil:
-		pending.DelaysConfigActivation = true
+		pending.DelaysActivation = true
 		return nil, &pluginNotReadyError{errors.New("the plugin is still starting"), pending}
 	case got.err != nil:
 		return nil, &pluginNotReadyError{got.err, pending}
@@ -100,9 +100,7 @@ func (h *pluginManager) warnIfStartHangs(name string, done <-chan struct{}) {
 // startWithRetry starts a Wasm plugin by running the given constructor. If
 // there is not enough memory, it retries for as long as the plugin is
 // configured, because a previous version of the plugin may still hold memory.
-func (h *pluginManager) startWithRetry(
-	s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error),
-) {
+func (h *pluginManager) startWithRetry(s *startup, create func(*startup) (filter.HTTPFilter, error)) {
 	target := weak.Make(s)
 	for pause := h.fetchRetryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
@@ -114,9 +112,7 @@ func (h *pluginManager) startWithRetry(
 // attemptStart makes one attempt to start a Wasm plugin by running the given
 // constructor. It stores the result in s and reports whether the attempt should
 // be repeated.
-func (h *pluginManager) attemptStart(
-	s *pluginStartupState, create func(*pluginStartupState) (filter.HTTPFilter, error),
-) (retry bool) {
+func (h *pluginManager) attemptStart(s *startup, create func(*startup) (filter.HTTPFilter, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {

@@ -56,7 +56,7 @@ func compilePlugin(
 		if a, ok := f.(*noopPluginPlaceholder); ok && a.moduleStillLoading != nil {
 			waitErr = &pluginNotReadyError{awaitedResource: a.moduleStillLoading}
 		}
-		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.awaitedResource.DelaysConfigActivation {
+		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.awaitedResource.DelaysActivation {
 			return f, err
 		}
 		for !waitErr.awaitedResource.IsDoneLoading() {
@@ -77,7 +77,7 @@ func startPlugin(t testing.TB, config string) (*httpFilter, *testutil.Buffer) {
 func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *testutil.Buffer) {
 	t.Helper()
 	log := &testutil.Buffer{}
-	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{
+	f, err := compilePlugin(t, NewHTTPCompiler(Options{
 		CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)),
 		MemoryLimit: memoryLimit,
 	}), "wasm", filePluginConfig(t, "plugin.wasm", config))
@@ -128,7 +128,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Error("Request() did not return Stop, want the request stopped")
 	}
-	if r := x.TakePendingLocalReply(); r.Status != 403 || r.Body != "no\n" ||
+	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" ||
 		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
 		t.Errorf(`reply = %+v, want 403 "no" with two x-by headers`, r)
 	}
@@ -185,14 +185,14 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 	f.Response(x)
-	s := x.FilterPrivateData(f).(*streamContext)
-	for _, s.runningOnRequestGoroutine = range []bool{true, false} {
+	s := x.PrivateData(f).(*streamContext)
+	for _, s.synchronous = range []bool{true, false} {
 		s.instance.currentStream = s
 		code, _ := s.instance.lookUpProxyWasmProperty([]string{"response", "code"})
 		if a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
 			binary.LittleEndian.Uint64(code) != 404 {
 			t.Errorf(`in the header callback = %v: x-a = %q, code = %v, want "1" and 404`,
-				s.runningOnRequestGoroutine, a, code)
+				s.synchronous, a, code)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 		f.Request(other)
 		x := filtertest.New("GET", "/", "x-do: "+do)
 		began := time.Now()
-		if f.Request(x) != filter.Stop || x.TakePendingLocalReply().Status != 503 {
+		if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
 			t.Errorf("%s: Request() did not reply 503", do)
 		}
 		if took := time.Since(began); took > 20*time.Second {
@@ -262,11 +262,11 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 }
 
 func TestInvalidPluginIsRejected(t *testing.T) {
-	_, err := compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", filePluginConfig(t, "plugin.wasm", "refuse"))
+	_, err := compilePlugin(t, NewHTTPCompiler(Options{}), "wasm", filePluginConfig(t, "plugin.wasm", "refuse"))
 	if err == nil || !strings.Contains(err.Error(), "rejected its configuration") {
 		t.Error(err)
 	}
-	_, err = compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", filePluginConfig(t, "rust/src/lib.rs", ""))
+	_, err = compilePlugin(t, NewHTTPCompiler(Options{}), "wasm", filePluginConfig(t, "rust/src/lib.rs", ""))
 	if err == nil || !strings.Contains(err.Error(), "not a WebAssembly") {
 		t.Error(err)
 	}

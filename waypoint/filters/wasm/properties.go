@@ -54,7 +54,7 @@ func (in *moduleInstance) lookUpProxyWasmProperty(path []string) ([]byte, bool) 
 		return []byte(v), true
 	}
 	r := s.telemetrySnapshot
-	if s.runningOnRequestGoroutine {
+	if s.synchronous {
 		r = s.telemetryRecord()
 		if v, ok := s.exchange.FilterState(filterStatePrefix + path[0]); ok {
 			return []byte(v), true
@@ -72,8 +72,7 @@ func (in *moduleInstance) lookUpProxyWasmProperty(path []string) ([]byte, bool) 
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.runningOnRequestGoroutine && !s.inLogPhase &&
-			s.stateByDirection[directionResponse].headersBeingProcessed == nil {
+		if s.synchronous && !s.inLogPhase && s.stateByDirection[directionResponse].head == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.exchange.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
@@ -93,14 +92,14 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 	name := strings.TrimSuffix(string(path), "\x00")
 	if s.storedPropertyBytes += len(name) + len(value) + entryOverheadBytes; s.storedPropertyBytes > maxPropertyBytes {
 		s.storedPropertyBytes -= len(name) + len(value) + entryOverheadBytes
-		return in.failRequestForExceededLimit("properties")
+		return in.failOverLimit("properties")
 	}
 	if s.properties == nil {
 		s.properties = map[string]string{}
 	}
 	s.properties[name] = string(value)
-	if s.runningOnRequestGoroutine && !s.inLogPhase {
-		s.exchange.State.Set(filterStatePrefix+name, string(value), filter.NotSharedWithUpstream)
+	if s.synchronous && !s.inLogPhase {
+		s.exchange.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
 	}
 	return statusOK
 }

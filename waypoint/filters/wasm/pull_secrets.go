@@ -19,15 +19,14 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
 )
 
-// istioAgentEnvVarPrefix starts the names of the plugin environment variables
-// that istiod sets for Istio's agent, which fetches plugin images for Envoy.
-// This proxy fetches the images itself. The variables are not passed to
-// plugins.
-const istioAgentEnvVarPrefix = "ISTIO_META_"
+// agentEnvPrefix starts the names of the plugin environment variables that
+// istiod sets for Istio's agent, which fetches plugin images for Envoy. This
+// proxy fetches the images itself. The variables are not passed to plugins.
+const agentEnvPrefix = "ISTIO_META_"
 
 // pullSecretEnv is the environment variable that holds the credentials for the
 // image's registry, in plain text.
-const pullSecretEnv = istioAgentEnvVarPrefix + "WASM_IMAGE_PULL_SECRET"
+const pullSecretEnv = agentEnvPrefix + "WASM_IMAGE_PULL_SECRET"
 
 // Secrets stores the pull secrets of plugin images, so that the configuration,
 // which operators can inspect, contains only opaque names for them. The zero

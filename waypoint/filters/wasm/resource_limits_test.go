@@ -25,7 +25,7 @@ func mebibytes(n int64) func() int64 { return func() int64 { return n << 20 } }
 // reply. It returns 0 if the request continues.
 func replyStatus(f filter.HTTPFilter, x *filter.Exchange) int {
 	f.Request(x)
-	return x.TakePendingLocalReply().Status
+	return x.TakeReply().Status
 }
 
 func TestStartupWithinMemoryLimit(t *testing.T) {
@@ -44,7 +44,7 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 		},
 		{module: "tail-call", limitMiB: 64, wantErr: "tail calls are not supported"},
 	} {
-		f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
+		f, err := compilePlugin(t, NewHTTPCompiler(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
 			filePluginConfig(t, "wat/"+c.module+".wasm", ""))
 		if (err != nil) != (c.wantErr != "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: got error %v, want %q", c.module, err, c.wantErr)
@@ -72,7 +72,7 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 		idle := h.memory.usedBytes
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
-		if r := x.TakePendingLocalReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
+		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
 			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
 		if h.memory.usedBytes >= idle {
@@ -141,7 +141,7 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
 		life := filtertest.GetFakeCallbacks(x)
-		x.Conn.BufferLimit, life.Body, life.MemoryBudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
+		x.Conn.BufferLimit, life.Body, life.OutOfMemory = c.bufferLimit, []byte(body), c.noMemory
 		f.Request(x)
 		if got := readBodyOrError(t, life.BodySource); got != c.want {
 			t.Errorf("limit %d: got %.30q, want %.30q", c.bufferLimit, got, c.want)
@@ -152,7 +152,7 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 	config := filePluginConfig(t, "wat/stop-iteration.wasm", "")
 	config.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
-	f, err := compilePlugin(t, NewHTTPFilterCompiler(Options{}), "wasm", config)
+	f, err := compilePlugin(t, NewHTTPCompiler(Options{}), "wasm", config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,11 +24,11 @@ const minIdleBeforeEviction = time.Minute
 // A crossPluginStore holds the key-value data and the queues that plugins
 // share. Both are scoped by vm_id. It is safe for concurrent use.
 type crossPluginStore struct {
-	mu               sync.Mutex
-	valuesByVMAndKey map[[2]string]sharedValue // by vm_id and name
-	queues           []*sharedQueue
-	sizeBytes        int
-	lastEviction     time.Time
+	mu           sync.Mutex
+	values       map[[2]string]sharedValue // by vm_id and name
+	queues       []*sharedQueue
+	sizeBytes    int
+	lastEviction time.Time
 }
 
 type sharedValue struct {
@@ -40,10 +40,10 @@ type sharedValue struct {
 // A sharedQueue passes messages from any plugin to the instance that has
 // registered the queue.
 type sharedQueue struct {
-	vmID, name           string
-	messages             [][]byte
-	consumer             *moduleInstance // the instance that registered it last
-	pendingNotifications int             // messages not yet announced to consumer
+	vmID, name string
+	messages   [][]byte
+	consumer   *moduleInstance // the instance that registered it last
+	unnotified int             // messages not yet announced to consumer
 }
 
 // notifyConsumer calls proxy_on_queue_ready in the instance that has registered
@@ -55,8 +55,8 @@ func (s *crossPluginStore) notifyConsumer(q *sharedQueue, token uint64) {
 		s.mu.Unlock()
 		in.invokeRootCallback(nil, nil, onQueueReady, rootContextID, token)
 		s.mu.Lock()
-		q.pendingNotifications--
-		more = q.pendingNotifications > 0
+		q.unnotified--
+		more = q.unnotified > 0
 		s.mu.Unlock()
 	}
 }
@@ -64,7 +64,7 @@ func (s *crossPluginStore) notifyConsumer(q *sharedQueue, token uint64) {
 // reserve changes the accounted size of the shared data by the given number of
 // bytes. A negative number releases memory. It returns false if the size would
 // exceed a limit.
-func (s *crossPluginStore) reserve(pool *pluginMemoryBudget, more int) bool {
+func (s *crossPluginStore) reserve(pool *memoryBudget, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
 	} else if s.sizeBytes+more > sharedDataCapacity(pool) ||
@@ -86,7 +86,7 @@ func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
 	s.lastEviction = time.Now()
 	cutoff := s.lastEviction.Add(-minIdleBeforeEviction)
 	var idle []time.Time
-	for _, v := range s.valuesByVMAndKey {
+	for _, v := range s.values {
 		if v.lastUsed.Before(cutoff) {
 			idle = append(idle, v.lastUsed)
 		}
@@ -96,9 +96,9 @@ func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
 	}
 	// Evicting a quarter at once makes this search rare.
 	slices.SortFunc(idle, time.Time.Compare)
-	before := len(s.valuesByVMAndKey)
+	before := len(s.values)
 	newest := idle[min(before/4, len(idle)-1)]
-	maps.DeleteFunc(s.valuesByVMAndKey, func(key [2]string, v sharedValue) bool {
+	maps.DeleteFunc(s.values, func(key [2]string, v sharedValue) bool {
 		evict := !v.lastUsed.After(newest)
 		if evict {
 			s.reserve(h.memory, -len(key[1])-len(v.value)-entryOverheadBytes)
@@ -106,11 +106,11 @@ func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
 		return evict
 	})
 	h.Log.Warn("the shared data of Wasm plugins is full; evicted the least recently used keys",
-		"keys", before-len(s.valuesByVMAndKey))
+		"keys", before-len(s.values))
 }
 
 // sharedDataCapacity returns the limit for all shared data and queues in bytes.
-func sharedDataCapacity(pool *pluginMemoryBudget) int {
+func sharedDataCapacity(pool *memoryBudget) int {
 	return int(min(maxSharedDataBytes, pool.processMemoryLimit()/8))
 }
 
@@ -119,10 +119,10 @@ func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 	all := &in.plugin.host.sharedData
 	all.mu.Lock()
 	key := [2]string{in.plugin.vmID, string(name)}
-	v, ok := all.valuesByVMAndKey[key]
+	v, ok := all.values[key]
 	if ok {
 		v.lastUsed = time.Now()
-		all.valuesByVMAndKey[key] = v
+		all.values[key] = v
 	}
 	all.mu.Unlock()
 	if !ok {
@@ -142,7 +142,7 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.makeRoom(in.plugin.host, len(name)+len(value)+entryOverheadBytes)
-	old, exists := all.valuesByVMAndKey[key]
+	old, exists := all.values[key]
 	if exists && cas != 0 && cas != old.casVersion {
 		return statusCasMismatch
 	}
@@ -151,18 +151,18 @@ func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 		more += len(name) + entryOverheadBytes
 	}
 	if !all.reserve(in.plugin.host.memory, more) {
-		return in.failRequestForExceededLimit("shared data")
+		return in.failOverLimit("shared data")
 	}
-	if all.valuesByVMAndKey == nil {
-		all.valuesByVMAndKey = map[[2]string]sharedValue{}
+	if all.values == nil {
+		all.values = map[[2]string]sharedValue{}
 	}
-	all.valuesByVMAndKey[key] = sharedValue{slices.Clone(value), old.casVersion + 1, time.Now()}
+	all.values[key] = sharedValue{slices.Clone(value), old.casVersion + 1, time.Now()}
 	return statusOK
 }
 
-// sharedQueueIDByName returns the token of the queue with the given vm_id and
-// name, or 0 if there is none.
-func (s *crossPluginStore) sharedQueueIDByName(vm, name string) uint32 {
+// queueID returns the token of the queue with the given vm_id and name, or 0 if
+// there is none.
+func (s *crossPluginStore) queueID(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name
 	}))
@@ -174,14 +174,14 @@ func registerQueue(in *moduleInstance, a []uint64) abiStatus {
 	defer all.mu.Unlock()
 	// Otherwise another instance or an older configuration has created the
 	// queue.
-	if all.sharedQueueIDByName(in.plugin.vmID, name) == 0 {
+	if all.queueID(in.plugin.vmID, name) == 0 {
 		all.makeRoom(in.plugin.host, len(name)+entryOverheadBytes)
 		if !all.reserve(in.plugin.host.memory, len(name)+entryOverheadBytes) {
-			return in.failRequestForExceededLimit("shared data")
+			return in.failOverLimit("shared data")
 		}
 		all.queues = append(all.queues, &sharedQueue{vmID: in.plugin.vmID, name: name})
 	}
-	token := all.sharedQueueIDByName(in.plugin.vmID, name)
+	token := all.queueID(in.plugin.vmID, name)
 	all.queues[token-1].consumer = in
 	return in.writeUint32(a[2], token)
 }
@@ -190,7 +190,7 @@ func resolveQueue(in *moduleInstance, a []uint64) abiStatus {
 	all, vm := &in.plugin.host.sharedData, cmp.Or(string(in.readBytes(a[0], a[1])), in.plugin.vmID)
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if token := all.sharedQueueIDByName(vm, string(in.readBytes(a[2], a[3]))); token != 0 {
+	if token := all.queueID(vm, string(in.readBytes(a[2], a[3]))); token != 0 {
 		return in.writeUint32(a[4], token)
 	}
 	return statusNotFound
@@ -215,10 +215,10 @@ func enqueueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 	}
 	all.makeRoom(in.plugin.host, len(value)+entryOverheadBytes)
 	if !all.reserve(in.plugin.host.memory, len(value)+entryOverheadBytes) {
-		return in.failRequestForExceededLimit("shared data")
+		return in.failOverLimit("shared data")
 	}
 	q.messages = append(q.messages, slices.Clone(value))
-	if q.pendingNotifications++; q.pendingNotifications == 1 {
+	if q.unnotified++; q.unnotified == 1 {
 		go all.notifyConsumer(q, a[0])
 	}
 	return statusOK

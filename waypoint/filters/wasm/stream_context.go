@@ -25,10 +25,9 @@ type streamContext struct {
 	// stateByDirection holds the state of the request and of the response,
 	// indexed by direction.
 	stateByDirection [2]httpMessageState
-	// runningOnRequestGoroutine is true while the request's own goroutine is
-	// running in the instance or waiting for the plugin. The exchange x may be
-	// used only then.
-	runningOnRequestGoroutine bool
+	// synchronous is true while the request's own goroutine is running in the
+	// instance or waiting for the plugin. The exchange x may be used only then.
+	synchronous bool
 	// telemetrySnapshot is a copy of the telemetry record from when the last
 	// headers were forwarded. Body callbacks use it, because they may run on
 	// another goroutine.
@@ -41,12 +40,11 @@ type streamContext struct {
 	// bytesAddedByPlugin is the size of the headers and local replies that the
 	// plugin has added. memory reserves these bytes, and is nil until it is
 	// needed.
-	bytesAddedByPlugin      int
-	headerMemoryReservation *filter.MemoryReservation
-	// bodyBytesShownToPlugin is the size of the bodies that the plugin has
-	// seen.
-	bodyBytesShownToPlugin int
-	pendingLocalReply      *filter.Reply
+	bytesAddedByPlugin int
+	headerReservation  *filter.MemoryReservation
+	// visibleBody is the size of the bodies that the plugin has seen.
+	visibleBody       int
+	pendingLocalReply *filter.Reply
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
@@ -62,7 +60,7 @@ type streamContext struct {
 // A httpMessageState is the state of the request or of the response in a stream
 // context.
 type httpMessageState struct {
-	headersBeingProcessed *message.Head             // nil unless the plugin is processing it
+	head                  *message.Head             // nil unless the plugin is processing it
 	trailers              *header.Fields            // nil unless the plugin is processing them
 	pluginBody            *pluginBody               // nil until the body is taken
 	body                  *[]byte                   // the current chunk and any paused bytes
@@ -85,7 +83,7 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 	in.lastContextID++
 	s.instance, s.contextID = in, in.lastContextID
 	in.streamContextsByID[s.contextID] = s
-	_, err := in.invokePluginCallback(s, onContextCreate, uint64(s.contextID), rootContextID)
+	_, err := in.invoke(s, onContextCreate, uint64(s.contextID), rootContextID)
 	return err
 }
 
@@ -99,19 +97,19 @@ func (s *streamContext) createContext(in *moduleInstance) error {
 // already streaming keeps using the old context s.
 func (s *streamContext) lockHealthyInstance() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
-		s.runningOnRequestGoroutine = true
+		s.synchronous = true
 		return s, nil
 	}
 	in, err := s.filter.plugin.acquireInstance()
 	if err != nil {
 		return s, err
 	}
-	migrated := &streamContext{filter: s.filter, exchange: s.exchange, runningOnRequestGoroutine: true}
+	migrated := &streamContext{filter: s.filter, exchange: s.exchange, synchronous: true}
 	if err = migrated.createContext(in); err == nil && s.exchange.Request != nil {
 		head := &message.Head{}
 		head.CopyFrom(s.exchange.Request)
-		migrated.stateByDirection[directionRequest].headersBeingProcessed = head
-		_, err = in.invokePluginCallback(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
+		migrated.stateByDirection[directionRequest].head = head
+		_, err = in.invoke(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
 		migrated.stateByDirection[directionRequest] = httpMessageState{}
 		migrated.pendingLocalReply, migrated.closeRequested = nil, false
 	}
@@ -119,7 +117,7 @@ func (s *streamContext) lockHealthyInstance() (*streamContext, error) {
 		in.unlock()
 		return s, err
 	}
-	s.exchange.SetFilterPrivateData(s.filter, migrated)
+	s.exchange.SetPrivateData(s.filter, migrated)
 	s.exchange.OnEnd(migrated.onRequestEnd)
 	return migrated, nil
 }
@@ -138,19 +136,19 @@ func countHeaders(h *message.Head) (n uint64) {
 	return n + uint64(h.Fields.Len())
 }
 
-// invokePluginHTTPCallback calls the Wasm plugin's callback e for headers, body
-// data or trailers. direction selects the request or the response. size is the
-// number of headers or body bytes, and last is the end_of_stream flag. The
-// result paused is true if the plugin wants processing to wait and has not sent
-// a local reply.
-func (s *streamContext) invokePluginHTTPCallback(
+// invokeHTTP calls the Wasm plugin's callback e for headers, body data or
+// trailers. direction selects the request or the response. size is the number
+// of headers or body bytes, and last is the end_of_stream flag. The result
+// paused is true if the plugin wants processing to wait and has not sent a
+// local reply.
+func (s *streamContext) invokeHTTP(
 	direction int, e pluginCallback, size uint64, last bool,
 ) (paused bool, err error) {
 	end := uint64(0)
 	if last {
 		end = 1
 	}
-	result, err := s.instance.invokePluginCallback(s, e, uint64(s.contextID), size, end)
+	result, err := s.instance.invoke(s, e, uint64(s.contextID), size, end)
 	s.stateByDirection[direction].lastCallbackStatus = result
 	return result != 0 && s.pendingLocalReply == nil && !s.stateByDirection[direction].resumedByPlugin, err
 }
@@ -159,21 +157,21 @@ func (s *streamContext) invokePluginHTTPCallback(
 // message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	d := &s.stateByDirection[direction]
-	d.headersBeingProcessed, d.resumedByPlugin = h, false
-	paused, err := s.invokePluginHTTPCallback(direction, requestAndResponseCallbacks[direction].head, countHeaders(h),
+	d.head, d.resumedByPlugin = h, false
+	paused, err := s.invokeHTTP(direction, httpCallbacks[direction].head, countHeaders(h),
 		!s.exchange.HasBody())
 	switch {
 	case !paused:
 	case d.lastCallbackStatus == headersStatusStopIteration && s.filter.plugin.allowStopIteration &&
 		s.exchange.HasBody() &&
 		s.exchange.Request.Upgrade == "":
-		err = s.feedBodyToPluginUntilResumed(direction)
+		err = s.feedBody(direction)
 	default:
 		err = s.waitForResume(direction, func(woken <-chan struct{}) error {
 			return callout.WaitUnlessAborted(s.exchange, woken)
 		})
 	}
-	d.headersBeingProcessed, d.resumedByPlugin = nil, false
+	d.head, d.resumedByPlugin = nil, false
 	return err
 }
 
@@ -188,20 +186,19 @@ const headersStatusStopIteration = 1
 func (s *streamContext) interceptBody(direction int) *pluginBody {
 	d := &s.stateByDirection[direction]
 	if d.pluginBody == nil {
-		if s.headerMemoryReservation == nil {
+		if s.headerReservation == nil {
 			// Body callbacks cannot touch the exchange.
-			s.headerMemoryReservation = s.exchange.NewReservation()
+			s.headerReservation = s.exchange.NewReservation()
 		}
 		d.pluginBody = newPluginBody(s, direction, s.exchange.TakeBody())
 	}
 	return d.pluginBody
 }
 
-// feedBodyToPluginUntilResumed feeds the body to a Wasm plugin that has paused
-// processing in its headers callback. The headers are not forwarded during this
-// time. The method returns when the plugin resumes or ends the request or
-// response.
-func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
+// feedBody feeds the body to a Wasm plugin that has paused processing in its
+// headers callback. The headers are not forwarded during this time. The method
+// returns when the plugin resumes or ends the request or response.
+func (s *streamContext) feedBody(direction int) error {
 	b := s.interceptBody(direction)
 	b.areHeadersPaused, b.resumeSignal = true, s.wakeChannel(direction)
 	if !s.exchange.OnAbort(b.Close) {
@@ -218,7 +215,7 @@ func (s *streamContext) feedBodyToPluginUntilResumed(direction int) error {
 	} else if b.areHeadersPaused && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.pendingLocalReply = &filter.Reply{
-			Status: http.StatusBadGateway, ResponseCodeDetails: "wasm_response_aborted", Cause: failures.CutOff,
+			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff,
 			Reason: b.err.Error(),
 		}
 	} else if b.areHeadersPaused {
@@ -273,21 +270,21 @@ func (s *streamContext) wakeUp() {
 }
 
 // Request implements [filter.HTTPFilter].
-func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
-	s := &streamContext{filter: f, exchange: x, runningOnRequestGoroutine: true}
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	s := &streamContext{filter: f, exchange: x, synchronous: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
-		return s.convertResultToFilterAction(nil, err)
+		return s.filterAction(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
-		x.SetFilterPrivateData(f, s)
+		x.SetPrivateData(f, s)
 		x.OnEnd(s.onRequestEnd)
 		err = s.processHeaders(directionRequest, x.Request)
 	}
 	if err != nil {
 		// Skip the plugin for the local reply. To process it, a new instance
 		// would have to see the request that has just made the plugin fail.
-		x.SetFilterPrivateData(f, nil)
+		x.SetPrivateData(f, nil)
 	}
 	return s.finishHeaders(directionRequest, err)
 }
@@ -297,22 +294,22 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.FilterChainAction {
 // the plugin has callbacks for the body or trailers, the body is routed through
 // the plugin. finishHeaders then unlocks the Wasm instance, and returns whether
 // the filter chain should continue or stop.
-func (s *streamContext) finishHeaders(direction int, err error) filter.FilterChainAction {
-	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, requestAndResponseCallbacks[direction]
+func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
+	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, httpCallbacks[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&
 		(has[e.body] || has[e.trailers] || s.stateByDirection[direction].pluginBody != nil) {
 		s.snapshotTelemetry()
 		s.exchange.SetBodySource(s.interceptBody(direction))
 	}
-	s.runningOnRequestGoroutine = false
+	s.synchronous = false
 	s.instance.unlock()
-	return s.convertResultToFilterAction(reply, err)
+	return s.filterAction(reply, err)
 }
 
-// convertResultToFilterAction converts a plugin's local reply or error into the
-// [filter.FilterChainAction] for the filter chain. The reply and the error may
-// both be nil.
-func (s *streamContext) convertResultToFilterAction(reply *filter.Reply, err error) filter.FilterChainAction {
+// filterAction converts a plugin's local reply or error into the
+// [filter.Action] for the filter chain. The reply and the error may both be
+// nil.
+func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
@@ -366,15 +363,15 @@ func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 	return r
 }
 
-// Response implements [filter.ResponseHeaderFilter].
+// Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) {
-	s, _ := x.FilterPrivateData(f).(*streamContext)
+	s, _ := x.PrivateData(f).(*streamContext)
 	if s == nil || s.pluginFailedOpen.Load() != nil {
 		return
 	}
 	s, err := s.lockHealthyInstance()
 	if err != nil {
-		s.convertResultToFilterAction(nil, err)
+		s.filterAction(nil, err)
 		return
 	}
 	s.finishHeaders(directionResponse, s.processHeaders(directionResponse, x.Response))
@@ -383,11 +380,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish implements [filter.RequestEndObserver]. It calls proxy_on_log and
 // deletes the request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	s, _ := x.FilterPrivateData(f).(*streamContext)
+	s, _ := x.PrivateData(f).(*streamContext)
 	if s == nil {
 		return
 	}
-	x.SetFilterPrivateData(f, nil)
+	x.SetPrivateData(f, nil)
 	s.recordFailOpen(x) // a body callback cannot use x
 	s.finish(true)
 }
@@ -413,17 +410,17 @@ func (s *streamContext) finish(log bool) {
 		return
 	}
 	defer s.instance.unlock()
-	s.finished, s.runningOnRequestGoroutine, s.inLogPhase = true, true, true
+	s.finished, s.synchronous, s.inLogPhase = true, true, true
 	for _, e := range []pluginCallback{onLog, onDone, onDelete} {
 		if e == onLog && !log {
 			continue
 		}
-		if _, err := s.instance.invokePluginCallback(s, e, uint64(s.contextID)); err != nil {
+		if _, err := s.instance.invoke(s, e, uint64(s.contextID)); err != nil {
 			s.filter.plugin.reportError(err)
 			break
 		}
 	}
-	s.runningOnRequestGoroutine = false
+	s.synchronous = false
 	delete(s.instance.streamContextsByID, s.contextID)
 }
 
@@ -438,7 +435,7 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 		return nil
 	}
 	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, ResponseCodeDetails: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
+		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
 		Cause:  failures.FilterFailed,
 		Reason: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
 	}
@@ -448,11 +445,11 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 // upstream response. grpc is used as the gRPC status if it is a valid code.
 func newLocalReply(p *configuredPlugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
-		Status: status, Body: body, ResponseCodeDetails: strings.Join(strings.Fields(details), "_"), Headers: headers,
+		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,
 		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
 	}
-	if r.ResponseCodeDetails == "" {
-		r.ResponseCodeDetails = "wasm_local_response"
+	if r.Details == "" {
+		r.Details = "wasm_local_response"
 	}
 	if grpc <= 16 {
 		r.GRPCStatus = telemetry.GRPC(grpc)

@@ -33,7 +33,7 @@ func closeStream(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func clearRouteCache(in *moduleInstance, _ []uint64) abiStatus {
-	if s := in.currentStream; s != nil && s.runningOnRequestGoroutine && !s.inLogPhase {
+	if s := in.currentStream; s != nil && s.synchronous && !s.inLogPhase {
 		s.exchange.ClearRoute()
 	}
 	return statusOK
@@ -53,7 +53,7 @@ func sendLocalResponse(in *moduleInstance, a []uint64) abiStatus {
 	if s == nil || s.inLogPhase || s.finished {
 		return statusOK // as in Envoy
 	}
-	if !in.reserveMemoryForHeadersOrReply(len(details) + len(body) + len(packed)) {
+	if !in.reserveHeaders(len(details) + len(body) + len(packed)) {
 		return statusInternalFailure
 	}
 	var headers []string

@@ -61,7 +61,7 @@ func updateResultsTable(page, dir string) error {
 	if err := os.WriteFile(page, []byte(updated), 0o644); err != nil {
 		return err
 	}
-	return checkPassesSameTestsAsEnvoy(tests, ours, envoy)
+	return checkParity(tests, ours, envoy)
 }
 
 // These HTML comments delimit the generated table in the page.
@@ -109,9 +109,9 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	return b.String()
 }
 
-// checkPassesSameTestsAsEnvoy returns an error that lists the tests that Envoy
-// passes and gowaypoint does not.
-func checkPassesSameTestsAsEnvoy(tests []string, ours, envoy map[string]string) error {
+// checkParity returns an error that lists the tests that Envoy passes and
+// gowaypoint does not.
+func checkParity(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {
 		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass &&

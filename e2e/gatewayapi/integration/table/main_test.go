@@ -34,13 +34,12 @@ func TestRenderTable(t *testing.T) {
 	if strings.Contains(page, "old") {
 		t.Error("the old table is still there")
 	}
-	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err != nil {
-		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that both fail = %v, want nil", err)
+	if err := checkParity(tests, ours, envoy); err != nil {
+		t.Errorf("checkParity() with a test that both fail = %v, want nil", err)
 	}
 	envoy["TestTCPRoute"] = integration.OutcomePass
-	if err := checkPassesSameTestsAsEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
-		t.Errorf("checkPassesSameTestsAsEnvoy() with a test that only Envoy passes = %v, want it to name TestTCPRoute",
-			err)
+	if err := checkParity(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
+		t.Errorf("checkParity() with a test that only Envoy passes = %v, want it to name TestTCPRoute", err)
 	}
 	if _, err := replaceTable("a page without markers", ""); err == nil {
 		t.Error("replaceTable() without markers succeeded, want an error")

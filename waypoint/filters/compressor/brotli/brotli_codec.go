@@ -35,16 +35,16 @@ func CompressorsByConfigType() map[string]compressor.CompressionLibrary {
 	}
 }
 
-func compileBrotliConfig(config proto.Message) (compressor.CompiledLibraryConfig, error) {
+func compileBrotliConfig(config proto.Message) (compressor.Library, error) {
 	c, ok := config.(*brotliv3.Brotli)
 	if !ok {
-		return compressor.CompiledLibraryConfig{}, errors.New("not a Brotli configuration")
+		return compressor.Library{}, errors.New("not a Brotli configuration")
 	}
 	o := brotli.WriterOptions{
 		Quality: int(xdsvalue.ValueOr(c.GetQuality(), defaultQuality)),
 		LGWin:   int(xdsvalue.ValueOr(c.GetWindowBits(), defaultWindowBits)),
 	}
-	return compressor.CompiledLibraryConfig{
+	return compressor.Library{
 		NewWriter:         func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		WriterMemoryBytes: 4<<20 + 4<<o.LGWin, // above the usage measured at any quality
 	}, nil

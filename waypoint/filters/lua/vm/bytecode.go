@@ -19,8 +19,8 @@ type funcProto struct {
 
 // A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
-	line                  int32
-	indexesOfOperandNames [2]int32 // the operands' indexes in funcProto.operandNames
+	line         int32
+	operandNames [2]int32 // the operands' indexes in funcProto.operandNames
 }
 
 // An upvalueSource identifies the register or the upvalue of the enclosing
@@ -35,8 +35,8 @@ type upvalueSource struct {
 //
 // The comments on the opcodes use this notation: R[x] is register x, and K[x]
 // is constant x. RK[x] is R[x] if x >= 0, and K[^x] otherwise. If an operand
-// that counts values equals variableResultCount, the values extend to the top
-// of the stack.
+// that counts values equals multiResults, the values extend to the top of the
+// stack.
 type instruction struct {
 	op       opcode
 	operandA uint16

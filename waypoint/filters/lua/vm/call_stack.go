@@ -21,14 +21,14 @@ type Thread struct {
 
 	rootThread *Thread // the task that last resumed this thread
 	status     threadStatus
-	// nestedNativeCallCount is the number of natives that are waiting in
-	// [Thread.Call]. The thread cannot yield while it is positive.
-	nestedNativeCallCount int
+	// nativeDepth is the number of natives that are waiting in [Thread.Call].
+	// The thread cannot yield while it is positive.
+	nativeDepth int
 	// yieldedValueCount is the number of values that the last yield left below
 	// top.
-	yieldedValueCount  int
-	scratchMemoryBytes int // see ChargeTemporaryMemory
-	gcMark             uint32
+	yieldedValueCount int
+	scratchBytes      int // see ChargeScratch
+	gcMark            uint32
 
 	// These fields are used only by tasks.
 	hostData                           any
@@ -50,27 +50,27 @@ const (
 // A frame is an active function call. Its positions are indexes into the
 // thread's stack.
 type frame struct {
-	fn                *luaOrNativeFunction
+	fn                *function
 	functionStackSlot int32 // where the function was when it was called
 	registerBase      int32 // register 0, or the first argument of a NativeFunc
 	pc                int32 // the next instruction
 	varargCount       int32 // how many extra arguments lie just below registerBase
-	// interruptedConcatSlot is the stack slot of the last operand of a
-	// concatenation that a metamethod has interrupted, or 0 if there is none.
-	interruptedConcatSlot int32
-	resultTarget          returnValueDestination
-	pcallProtection       errorCatchMode
+	// concatSlot is the stack slot of the last operand of a concatenation that
+	// a metamethod has interrupted, or 0 if there is none.
+	concatSlot      int32
+	resultTarget    returnTarget
+	pcallProtection errorCatchMode
 }
 
-// A returnValueDestination describes where the results of a call are stored and
-// how the caller continues.
-type returnValueDestination struct {
-	firstStackSlot      int32
-	expectedResultCount int32 // or variableResultCount
-	actionAfterReturn   postReturnAction
+// A returnTarget describes where the results of a call are stored and how the
+// caller continues.
+type returnTarget struct {
+	firstStackSlot    int32
+	wantResults       int32 // or multiResults
+	actionAfterReturn postReturnAction
 }
 
-const variableResultCount = -1
+const multiResults = -1
 
 // A postReturnAction identifies the work that remains in the calling function
 // when a Lua call returns, such as finishing a pcall. The interpreter stores
@@ -99,19 +99,19 @@ const (
 	protectedByXpcall // the handler is at the frame's base
 )
 
-// resultCountNotYetKnown is the result count that a Go library function returns
-// if it has no results yet, because it has yielded or has started another call.
-const resultCountNotYetKnown = -1
+// unknownResults is the result count that a Go library function returns if it
+// has no results yet, because it has yielded or has started another call.
+const unknownResults = -1
 
 const (
 	// maxStackSlots and maxFrames allow at least the recursion that fits into
 	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
 	maxStackSlots = 1 << 17
 	maxFrames     = 24_000
-	// maxGoStackDepth limits recursion on the Go stack. bytesPerGoStackLevel is
-	// an estimate of the stack memory that one level uses.
-	maxGoStackDepth      = 1000
-	bytesPerGoStackLevel = 2 << 10
+	// maxGoStackDepth limits recursion on the Go stack. goFrameBytes is an
+	// estimate of the stack memory that one level uses.
+	maxGoStackDepth = 1000
+	goFrameBytes    = 2 << 10
 )
 
 // usedStackSlots returns the number of slots in use on the thread's value
@@ -156,7 +156,7 @@ func (t *Thread) raiseStackOverflow() { t.Raise(t.String(t.errorPositionPrefix()
 // arguments follow that slot, and args is their number. A function implemented
 // in Go runs immediately. A Lua function only gets a frame, which the
 // interpreter loop then runs.
-func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
+func (t *Thread) enterCall(slot, args int, results returnTarget) {
 	t.stackTop = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
@@ -180,15 +180,15 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
 	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.interruptedConcatSlot, f.resultTarget, f.pcallProtection = 0, results, notProtectedByPcall
+	f.concatSlot, f.resultTarget, f.pcallProtection = 0, results, notProtectedByPcall
 	if p != nil {
 		return
 	}
 	t.argBase, t.argCount = base, args
-	scratch := t.scratchMemoryBytes
+	scratch := t.scratchBytes
 	n := fn.native(t)
-	t.scratchMemoryBytes = scratch
-	if n != resultCountNotYetKnown {
+	t.scratchBytes = scratch
+	if n != unknownResults {
 		t.returnFromCall(t.stackTop-n, n)
 	}
 }
@@ -196,7 +196,7 @@ func (t *Thread) enterCall(slot, args int, results returnValueDestination) {
 // redirectToCallMetamethod prepares a call of a value that is not a function.
 // It inserts the value's __call metamethod at the given stack slot, so that the
 // value becomes the first argument, and returns the metamethod.
-func (t *Thread) redirectToCallMetamethod(slot int) *luaOrNativeFunction {
+func (t *Thread) redirectToCallMetamethod(slot int) *function {
 	v := t.stack[slot]
 	handler := t.metamethod(v, eventCall)
 	if handler.function() == nil {
@@ -214,8 +214,8 @@ func (t *Thread) returnFromCall(first, n int) {
 	for {
 		to := t.frames[len(t.frames)-1].resultTarget
 		t.frames = t.frames[:len(t.frames)-1]
-		at, want := int(to.firstStackSlot), int(to.expectedResultCount)
-		if want == variableResultCount {
+		at, want := int(to.firstStackSlot), int(to.wantResults)
+		if want == multiResults {
 			want = n
 		}
 		for i := range want {
@@ -238,22 +238,22 @@ func (t *Thread) returnFromCall(first, n int) {
 		case afterReturnResumeConcat:
 			caller := &t.frames[len(t.frames)-1]
 			caller.pc--
-			caller.interruptedConcatSlot = to.firstStackSlot
+			caller.concatSlot = to.firstStackSlot
 		}
 		return
 	}
 }
 
-// runUntilReturnOrYield calls the function start and then interprets Lua code.
-// It stops when the thread yields, or when the call stack has shrunk to
-// minFrames frames.
+// runFrames calls the function start and then interprets Lua code. It stops
+// when the thread yields, or when the call stack has shrunk to minFrames
+// frames.
 //
 // If a Lua error occurs under a pcall that started during this run, execution
 // continues after that pcall. Any other error is returned, and the call stack
 // is not unwound.
-func (t *Thread) runUntilReturnOrYield(minFrames int, start func()) *Error {
-	nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes
-	err := t.runAndRecoverError(minFrames, start)
+func (t *Thread) runFrames(minFrames int, start func()) *Error {
+	nested, depth, scratch := t.nativeDepth, t.goStackDepth, t.scratchBytes
+	err := t.runProtected(minFrames, start)
 	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
 		for catcher >= minFrames && t.frames[catcher].pcallProtection == notProtectedByPcall {
@@ -262,14 +262,14 @@ func (t *Thread) runUntilReturnOrYield(minFrames int, start func()) *Error {
 		if catcher < minFrames {
 			break
 		}
-		t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes = nested, depth, scratch
+		t.nativeDepth, t.goStackDepth, t.scratchBytes = nested, depth, scratch
 		value := err.value
-		err = t.runAndRecoverError(minFrames, func() { t.catchError(catcher, value) })
+		err = t.runProtected(minFrames, func() { t.catchError(catcher, value) })
 	}
 	return err
 }
 
-func (t *Thread) runAndRecoverError(minFrames int, start func()) (err *Error) {
+func (t *Thread) runProtected(minFrames int, start func()) (err *Error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
@@ -297,13 +297,13 @@ func (t *Thread) catchError(i int, value Value) {
 			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
 		}
 		t.stackTop = t.usedStackSlots()
-		nested, depth, scratch := t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes
+		nested, depth, scratch := t.nativeDepth, t.goStackDepth, t.scratchBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nestedNativeCallCount, t.goStackDepth, t.scratchMemoryBytes = nested, depth, scratch
+			t.nativeDepth, t.goStackDepth, t.scratchBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
@@ -321,14 +321,14 @@ func (t *Thread) incGoStackDepth() {
 	}
 	t.CheckTime()
 	if t.goStackDepth > 16 {
-		t.chargeAllocation(bytesPerGoStackLevel)
+		t.chargeAllocation(goFrameBytes)
 	}
-	t.scratchMemoryBytes += bytesPerGoStackLevel
+	t.scratchBytes += goFrameBytes
 }
 
 func (t *Thread) decGoStackDepth() {
 	t.goStackDepth--
-	t.scratchMemoryBytes -= bytesPerGoStackLevel
+	t.scratchBytes -= goFrameBytes
 }
 
 // Call calls fn from a [NativeFunc] and returns its first result. The thread
@@ -356,15 +356,14 @@ func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
 func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	base, args := t.argBase, t.argCount
 	t.incGoStackDepth()
-	t.nestedNativeCallCount++
+	t.nativeDepth++
 	start := func() {
-		t.enterCall(slot, t.stackTop-slot-1,
-			returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: 1})
+		t.enterCall(slot, t.stackTop-slot-1, returnTarget{firstStackSlot: int32(slot), wantResults: 1})
 	}
-	if err := t.runUntilReturnOrYield(len(t.frames), start); err != nil {
+	if err := t.runFrames(len(t.frames), start); err != nil {
 		return Value{}, err
 	}
-	t.nestedNativeCallCount--
+	t.nativeDepth--
 	t.decGoStackDepth()
 	t.argBase, t.argCount, t.stackTop = base, args, slot
 	return t.stack[slot], nil
@@ -377,13 +376,13 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
 	t.runningThread, t.status = t, statusRunning
-	err := t.runUntilReturnOrYield(0, func() {
+	err := t.runFrames(0, func() {
 		first := t.stackTop
 		push()
 		if len(t.frames) > 0 {
 			t.returnFromCall(first, t.stackTop-first)
 		} else if t.stackTop > 0 {
-			t.enterCall(0, t.stackTop-1, returnValueDestination{expectedResultCount: variableResultCount})
+			t.enterCall(0, t.stackTop-1, returnTarget{wantResults: multiResults})
 		}
 	})
 	t.runningThread, t.goStackDepth = previous, depth
@@ -396,9 +395,9 @@ func (t *Thread) resume(push func()) *Error {
 // Yield suspends the Lua thread and yields the last n values that were pushed.
 // A [NativeFunc] that calls Yield must return the value that Yield returns.
 func (t *Thread) Yield(n int) int {
-	if t.nestedNativeCallCount > 0 {
+	if t.nativeDepth > 0 {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
 	t.status, t.yieldedValueCount = statusSuspended, n
-	return resultCountNotYetKnown
+	return unknownResults
 }

@@ -11,12 +11,12 @@ import (
 // not nil, it is called for each name that the source uses without declaring
 // it.
 func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) Value {
-	scratch := t.scratchMemoryBytes
-	t.ChargeTemporaryMemory(3 * len(source)) // the contents of string literals
+	scratch := t.scratchBytes
+	t.ChargeScratch(3 * len(source)) // the contents of string literals
 	source = strings.TrimPrefix(source, "\ufeff")
 	p := parser{
-		lexer:                 lexer{thread: t, chunkName: strings.Clone(chunk), source: source, line: 1},
-		onUndeclaredReference: observe,
+		lexer:        lexer{thread: t, chunkName: strings.Clone(chunk), source: source, line: 1},
+		onUndeclared: observe,
 	}
 	if p.peek(0) == '#' { // a "#!" line
 		p.skipLine()
@@ -25,8 +25,8 @@ func (t *Thread) Load(chunk, source string, observe func(UndeclaredReference)) V
 	main := (&compiler{
 		chunkCompileState: &chunkCompileState{lexer: &p.lexer, stringConstants: map[string]Value{}},
 	}).compileFunction(tree)
-	fn := t.newClosure(&luaOrNativeFunction{env: t.globals}, main, nil)
-	t.scratchMemoryBytes = scratch
+	fn := t.newClosure(&function{env: t.globals}, main, nil)
+	t.scratchBytes = scratch
 	return fn
 }
 
@@ -87,7 +87,7 @@ func (c *compiler) compileFunction(node *functionNode) *funcProto {
 		map[string]int32{"": 0}
 	c.openBlock(false)
 	c.reserveRegisters(len(node.params), node.line)
-	c.assignVariableRegisters(node.params, 0, node.line)
+	c.assignRegisters(node.params, 0, node.line)
 	c.compileStatements(node.body, true)
 	c.closeBlock()
 	c.emit(opReturn, 0, 0, 0, node.endLine)
@@ -96,7 +96,7 @@ func (c *compiler) compileFunction(node *functionNode) *funcProto {
 	p.sizeBytes += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
 		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) +
 		8*(cap(p.nestedFunctions)+cap(p.upvalueSources))
-	c.thread.ChargeTemporaryMemory(p.sizeBytes)
+	c.thread.ChargeScratch(p.sizeBytes)
 	return p
 }
 
@@ -110,7 +110,7 @@ func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string
 			index = c.addVariableNameForErrors(name)
 			c.operandNameIndexes[name] = index
 		}
-		o.indexesOfOperandNames[i] = index
+		o.operandNames[i] = index
 	}
 	c.proto.code = append(c.proto.code, instruction{op, uint16(a), b, cc})
 	c.proto.sourcePositions = append(c.proto.sourcePositions, o)
@@ -143,15 +143,15 @@ func (c *compiler) reserveRegisters(n, line int) int {
 // end registers. It raises a syntax error if that number exceeds maxRegisters.
 func (c *compiler) ensureRegisterCount(end, line int) {
 	if end > maxRegisters {
-		c.raiseSyntaxErrorAt(line, "function or expression too complex")
+		c.errorAt(line, "function or expression too complex")
 	}
 	c.proto.registerCount = max(c.proto.registerCount, end)
 }
 
-// assignVariableRegisters assigns consecutive registers to the given local
-// variables, starting at register number first. A variable that a closure
-// captures is moved into an upvalue cell, which the closure can share.
-func (c *compiler) assignVariableRegisters(variables []*variable, first, line int) {
+// assignRegisters assigns consecutive registers to the given local variables,
+// starting at register number first. A variable that a closure captures is
+// moved into an upvalue cell, which the closure can share.
+func (c *compiler) assignRegisters(variables []*variable, first, line int) {
 	for i, v := range variables {
 		if v.register = first + i; v.capturedByClosure {
 			c.emit(opNewUpvalueCell, v.register, 0, 0, line)
@@ -192,7 +192,7 @@ func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 		from = upvalueSource{index: c.parent.upvalueIndex(v, line)}
 	}
 	if index = int32(len(c.proto.upvalueSources)); index == maxLocals {
-		c.raiseSyntaxErrorAt(line, "function at line %d has more than %d upvalues", c.functionNode.line, maxLocals)
+		c.errorAt(line, "function at line %d has more than %d upvalues", c.functionNode.line, maxLocals)
 	}
 	c.upvalueIndexes[v], c.proto.upvalueSources = index, append(c.proto.upvalueSources, from)
 	return index
@@ -211,7 +211,7 @@ func (c *compiler) closeBlock() {
 	for label, jumps := range b.unresolvedGotos {
 		for _, j := range jumps {
 			if c.currentBlock == nil {
-				c.raiseSyntaxErrorAt(j.line, "undefined label '%s'", label)
+				c.errorAt(j.line, "undefined label '%s'", label)
 			}
 			j.registersInUse = b.firstRegister
 			c.resolveGoto(label, j)
@@ -241,7 +241,7 @@ func (c *compiler) resolveGoto(label string, j pendingGoto) {
 func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	b := c.currentBlock
 	if _, ok := b.labelPCs[s.label]; ok {
-		c.raiseSyntaxErrorAt(s.line, "duplicate label '%s'", s.label)
+		c.errorAt(s.line, "duplicate label '%s'", s.label)
 	}
 	if b.labelPCs == nil {
 		b.labelPCs = map[string]int{}
@@ -249,7 +249,7 @@ func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	b.labelPCs[s.label] = c.nextPC()
 	for _, j := range b.unresolvedGotos[s.label] {
 		if j.registersInUse < c.firstFreeRegister && !atEnd {
-			c.raiseSyntaxErrorAt(j.line, "<goto %s> jumps into the scope of a local variable", s.label)
+			c.errorAt(j.line, "<goto %s> jumps into the scope of a local variable", s.label)
 		}
 		c.patchJumps(c.nextPC(), j.pc)
 	}

@@ -58,10 +58,10 @@ func (c *compiler) toRegister(o operand, line int) int {
 	return r
 }
 
-// compileBinaryOperands emits code that evaluates both sides of the binary
-// expression e. It returns them encoded as instruction operands, each of which
-// refers to a register or a constant.
-func (c *compiler) compileBinaryOperands(e *expr) (left, right int32) {
+// compileOperands emits code that evaluates both sides of the binary expression
+// e. It returns them encoded as instruction operands, each of which refers to a
+// register or a constant.
+func (c *compiler) compileOperands(e *expr) (left, right int32) {
 	x := c.evalOperand(e.left)
 	y := c.evalOperand(e.right)
 	return c.loadOperand(x, e.line), c.loadOperand(y, e.line)
@@ -75,22 +75,22 @@ func (c *compiler) pushExpr(e *expr) int {
 }
 
 // pushAllExprs evaluates a list of expressions into consecutive registers. It
-// returns the number of values, or variableResultCount if the last expression
-// has a variable number of values.
+// returns the number of values, or multiResults if the last expression has a
+// variable number of values.
 func (c *compiler) pushAllExprs(list []*expr) int32 {
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
-			c.evalMultiValue(e, variableResultCount)
-			return variableResultCount
+			c.evalMultiValue(e, multiResults)
+			return multiResults
 		}
 		c.pushExpr(e)
 	}
 	return int32(len(list))
 }
 
-// compileExprsIntoNRegisters evaluates a list of expressions into exactly n
-// registers. It drops extra values and pads with nil.
-func (c *compiler) compileExprsIntoNRegisters(list []*expr, n, line int) {
+// compileExprsN evaluates a list of expressions into exactly n registers. It
+// drops extra values and pads with nil.
+func (c *compiler) compileExprsN(list []*expr, n, line int) {
 	end := c.firstFreeRegister + n
 	c.ensureRegisterCount(end, line)
 	for i, e := range list {
@@ -131,7 +131,7 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 		name = "method '" + e.right.literalOrName + "'"
 	}
 	args := c.pushAllExprs(e.subexprs)
-	if args != variableResultCount {
+	if args != multiResults {
 		args = int32(c.firstFreeRegister - slot - 1)
 	}
 	c.emit(op, slot, args, want, e.line, name)
@@ -156,7 +156,7 @@ func describeExpr(e *expr, in *functionNode) string {
 
 func (c *compiler) incExprDepth(e *expr) {
 	if c.exprDepth++; c.exprDepth > maxExprDepth {
-		c.raiseSyntaxErrorAt(e.line, "function or expression too complex")
+		c.errorAt(e.line, "function or expression too complex")
 	}
 }
 
@@ -186,7 +186,7 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 	case exprGlobal:
 		c.emit(opGetGlobal, to, c.stringConstant(e.literalOrName), 0, e.line)
 	case exprIndex:
-		table, key := c.compileBinaryOperands(e)
+		table, key := c.compileOperands(e)
 		c.emit(opGetIndexed, to, table, key, e.line, describeExpr(e.left, c.functionNode))
 	case exprFunction:
 		c.proto.nestedFunctions = append(c.proto.nestedFunctions,
@@ -203,7 +203,7 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 		c.emit(op, to, x, x, e.line, describeExpr(e.left, c.functionNode))
 	default:
 		if i := strings.Index("+-*/%^", string(e.operator)); e.kind == exprBinary && i >= 0 {
-			x, y := c.compileBinaryOperands(e)
+			x, y := c.compileOperands(e)
 			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.functionNode),
 				describeExpr(e.right, c.functionNode))
 		} else if c.evalIntoFreeRegister(e); to != first {
@@ -264,11 +264,11 @@ func (c *compiler) compileTable(e *expr) {
 	for i := 0; i < len(e.subexprs); i += 2 {
 		switch key, value := e.subexprs[i], e.subexprs[i+1]; {
 		case key != nil:
-			k, v := c.compileBinaryOperands(&expr{left: key, right: value, line: value.line})
+			k, v := c.compileOperands(&expr{left: key, right: value, line: value.line})
 			c.emit(opSetIndexed, table, k, v, value.line)
 			entries++
 		case i == len(e.subexprs)-2 && value.isMultiValue():
-			c.evalMultiValue(value, variableResultCount)
+			c.evalMultiValue(value, multiResults)
 			c.emit(opSetTableLiteralItems, table, items+1, 0, value.line)
 		default:
 			items++
@@ -305,7 +305,7 @@ func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 		}
 	case "==", "~=", "<", "<=", ">", ">=":
 		op, expected := opEqual, 0
-		x, y := c.compileBinaryOperands(e)
+		x, y := c.compileOperands(e)
 		switch e.operator {
 		case "~=":
 			want = !want

@@ -23,7 +23,7 @@ func (c *compiler) compileStatements(list []*stmt, endsScope bool) {
 // given local variables belong to the block and occupy its first registers.
 func (c *compiler) compileScope(list []*stmt, variables []*variable, line int) {
 	c.openBlock(false)
-	c.assignVariableRegisters(variables, c.reserveRegisters(len(variables), line), line)
+	c.assignRegisters(variables, c.reserveRegisters(len(variables), line), line)
 	c.compileStatements(list, true)
 	c.closeBlock()
 }
@@ -32,12 +32,12 @@ func (c *compiler) compileStatement(s *stmt) {
 	first := c.firstFreeRegister
 	switch s.kind {
 	case stmtLocal:
-		c.compileExprsIntoNRegisters(s.values, len(s.variables), s.line)
-		c.assignVariableRegisters(s.variables, first, s.line)
+		c.compileExprsN(s.values, len(s.variables), s.line)
+		c.assignRegisters(s.variables, first, s.line)
 		return
 	case stmtLocalFunction:
 		c.emit(opLoadNil, c.reserveRegisters(1, s.line), 1, 0, s.line)
-		c.assignVariableRegisters(s.variables, first, s.line)
+		c.assignRegisters(s.variables, first, s.line)
 		c.compileSingleAssignment(&expr{kind: exprLocal, variable: s.variables[0]}, s.values[0], s.line)
 		c.firstFreeRegister = first + 1
 		return
@@ -60,7 +60,7 @@ func (c *compiler) compileStatement(s *stmt) {
 		for ; b != nil && !b.isLoop; b = b.parent {
 		}
 		if b == nil {
-			c.raiseSyntaxErrorAt(s.line, "no loop to break")
+			c.errorAt(s.line, "no loop to break")
 			return
 		}
 		b.breakJumps = append(b.breakJumps, c.emit(opJump, 0, 0, 0, s.line))
@@ -107,7 +107,7 @@ func (c *compiler) compileLoop(s *stmt) {
 		c.emit(opForLoop, control, 0, int32(prepare+1), s.line)
 		c.patchJumps(c.nextPC(), prepare)
 	default:
-		c.compileExprsIntoNRegisters(s.values, 3, s.line)
+		c.compileExprsN(s.values, 3, s.line)
 		c.ensureRegisterCount(control+6, s.line)
 		enter := c.emit(opJump, 0, 0, 0, s.line)
 		c.compileScope(s.blocks[0], s.variables, s.line)
@@ -120,8 +120,8 @@ func (c *compiler) compileReturn(s *stmt) {
 	first := c.firstFreeRegister
 	switch {
 	case len(s.values) == 1 && s.values[0].kind == exprCall:
-		c.compileCall(s.values[0], opTailCall, variableResultCount)
-		c.emit(opReturn, first, variableResultCount, 0, s.line)
+		c.compileCall(s.values[0], opTailCall, multiResults)
+		c.emit(opReturn, first, multiResults, 0, s.line)
 	case len(s.values) == 1 && !s.values[0].isMultiValue():
 		c.emit(opReturn, c.toRegister(c.evalOperand(s.values[0]), s.line), 1, 0, s.line)
 	default:
@@ -196,7 +196,7 @@ func (c *compiler) compileAssignment(s *stmt) {
 		}
 	}
 	first := c.firstFreeRegister
-	c.compileExprsIntoNRegisters(s.values, len(targets), s.line)
+	c.compileExprsN(s.values, len(targets), s.line)
 	for i, to := range slices.Backward(targets) {
 		c.emitStore(to, int32(first+i), s.line)
 	}

@@ -45,11 +45,11 @@ func (t *Thread) executeFrame(f *frame) {
 		case opSetUpvalue:
 			fn.upvalues[a].captured = rk(in.b)
 		case opGetGlobal:
-			if !t.getFieldOrCallMetamethod(fn.env.Value(), rk(in.b), base+a) {
+			if !t.getField(fn.env.Value(), rk(in.b), base+a) {
 				return
 			}
 		case opSetGlobal:
-			if !t.setFieldOrCallMetamethod(fn.env.Value(), rk(in.b), rk(in.c)) {
+			if !t.setField(fn.env.Value(), rk(in.b), rk(in.c)) {
 				return
 			}
 		case opGetIndexed:
@@ -60,7 +60,7 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.getFieldOrCallMetamethod(object, key, base+a) {
+			if !t.getField(object, key, base+a) {
 				return
 			}
 		case opSetIndexed:
@@ -71,13 +71,13 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.setFieldOrCallMetamethod(r[a], key, v) {
+			if !t.setField(r[a], key, v) {
 				return
 			}
 		case opLoadMethod:
 			object := rk(in.b)
 			r[a+1] = object
-			if !t.getFieldOrCallMetamethod(object, rk(in.c), base+a) {
+			if !t.getField(object, rk(in.c), base+a) {
 				return
 			}
 		case opNewTable:
@@ -105,8 +105,8 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opConcat:
 			last := base + int(in.b)
-			if f.interruptedConcatSlot != 0 {
-				last, f.interruptedConcatSlot = int(f.interruptedConcatSlot), 0
+			if f.concatSlot != 0 {
+				last, f.concatSlot = int(f.concatSlot), 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -142,14 +142,14 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enterCall(base+a, t.resolveVariableValueCount(in.b, base+a+1),
-				returnValueDestination{firstStackSlot: int32(base + a), expectedResultCount: in.c})
+			t.enterCall(base+a, t.valueCount(in.b, base+a+1),
+				returnTarget{firstStackSlot: int32(base + a), wantResults: in.c})
 			return
 		case opTailCall:
-			t.tailCall(f, base+a, t.resolveVariableValueCount(in.b, base+a+1))
+			t.tailCall(f, base+a, t.valueCount(in.b, base+a+1))
 			return
 		case opReturn:
-			t.returnFromCall(base+a, t.resolveVariableValueCount(in.b, base+a))
+			t.returnFromCall(base+a, t.valueCount(in.b, base+a))
 			return
 		case opForPrepare:
 			t.checkForLoopValues(r[a : a+3])
@@ -162,8 +162,7 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opGenericForCall:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enterCall(base+a+3, 2,
-				returnValueDestination{firstStackSlot: int32(base + a + 3), expectedResultCount: in.b})
+			t.enterCall(base+a+3, 2, returnTarget{firstStackSlot: int32(base + a + 3), wantResults: in.b})
 			return
 		case opGenericForLoop:
 			if !r[a+3].IsNil() {
@@ -178,12 +177,12 @@ func (t *Thread) executeFrame(f *frame) {
 	}
 }
 
-// resolveVariableValueCount returns the number of arguments or results that the
-// instruction operand n specifies. That is normally n itself. The special value
-// variableResultCount means all values from the stack index first to the top of
-// the stack.
-func (t *Thread) resolveVariableValueCount(n int32, first int) int {
-	if n == variableResultCount {
+// valueCount returns the number of arguments or results that the instruction
+// operand n specifies. That is normally n itself. The special value
+// multiResults means all values from the stack index first to the top of the
+// stack.
+func (t *Thread) valueCount(n int32, first int) int {
+	if n == multiResults {
 		return t.stackTop - first
 	}
 	return int(n)
@@ -238,8 +237,7 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 		args++
 	}
 	if fn.proto == nil {
-		t.enterCall(slot, args,
-			returnValueDestination{firstStackSlot: int32(slot), expectedResultCount: variableResultCount})
+		t.enterCall(slot, args, returnTarget{firstStackSlot: int32(slot), wantResults: multiResults})
 		return
 	}
 	copy(t.stack[f.functionStackSlot:], t.stack[slot:t.stackTop])
@@ -249,9 +247,9 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 
 // newClosure creates a closure of p inside the function parent, whose registers
 // are r.
-func (s *State) newClosure(parent *luaOrNativeFunction, p *funcProto, r []Value) Value {
+func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
 	s.chargeAllocation(functionSize + 8*len(p.upvalueSources))
-	fn := &luaOrNativeFunction{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
+	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.upvalueSources))}
 	for i, c := range p.upvalueSources {
 		if c.inRegister {
 			fn.upvalues[i] = r[c.index].asUpvalueCell()
@@ -263,7 +261,7 @@ func (s *State) newClosure(parent *luaOrNativeFunction, p *funcProto, r []Value)
 }
 
 func (t *Thread) copyVarargs(f *frame, to, want int) {
-	if want == variableResultCount {
+	if want == multiResults {
 		want = int(f.varargCount)
 		t.ensureStack(to + want)
 	}

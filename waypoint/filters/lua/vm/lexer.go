@@ -40,10 +40,10 @@ func (l *lexer) raiseSyntaxError(format string, args ...any) {
 	if l.tokenStart == len(l.source) {
 		near = string(tokenEOF)
 	}
-	l.raiseSyntaxErrorAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
+	l.errorAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
 }
 
-func (l *lexer) raiseSyntaxErrorAt(line int, format string, args ...any) {
+func (l *lexer) errorAt(line int, format string, args ...any) {
 	l.thread.Raise(l.thread.String(fmt.Sprintf("%s:%d: %s", l.chunkName, line, fmt.Sprintf(format, args...))))
 }
 
@@ -177,7 +177,7 @@ func (l *lexer) readLongString(level int, kind string) string {
 	l.pos += level + 2
 	length := strings.Index(l.source[l.pos:], "]"+strings.Repeat("=", level)+"]")
 	if length < 0 {
-		l.raiseSyntaxErrorAt(l.line, "unfinished long %s near '%s'", kind, tokenEOF)
+		l.errorAt(l.line, "unfinished long %s near '%s'", kind, tokenEOF)
 	}
 	end := l.pos + length
 	if isNewline(l.peek(0)) {

@@ -64,7 +64,7 @@ func (s *State) newPairsFunction(e metamethodID, iterator, start Value) Value {
 		t.Return(handler, object)
 		t.enterCall(int(f.functionStackSlot), 1, f.resultTarget)
 		t.decGoStackDepth()
-		return resultCountNotYetKnown
+		return unknownResults
 	}, iterator)
 }
 
@@ -108,7 +108,7 @@ func baseError(t *Thread) int {
 func (t *Thread) raiseAtCallLevel(v Value, level int) {
 	if text, ok := v.CoerceToString(); ok && level > 0 {
 		b := stringBuilder{thread: t}
-		b.write(t.errorPositionPrefixAt(level))
+		b.write(t.errorPrefix(level))
 		b.write(text)
 		v = b.finish()
 	}
@@ -132,12 +132,12 @@ func xpcall(t *Thread) int {
 func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).pcallProtection = how
-	t.enterCall(slot, t.stackTop-slot-1, returnValueDestination{
-		firstStackSlot: int32(slot), expectedResultCount: variableResultCount,
+	t.enterCall(slot, t.stackTop-slot-1, returnTarget{
+		firstStackSlot: int32(slot), wantResults: multiResults,
 		actionAfterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
-	return resultCountNotYetKnown
+	return unknownResults
 }
 
 func luaBuiltinSelect(t *Thread) int {
@@ -279,7 +279,7 @@ func baseLoad(t *Thread) int {
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a separate call turns a syntax error into a result.
-	frames, top, nested, depth := len(t.frames), t.stackTop, t.nestedNativeCallCount, t.goStackDepth
+	frames, top, nested, depth := len(t.frames), t.stackTop, t.nativeDepth, t.goStackDepth
 	fn, err := t.tryCall(t.NewFunction(func(t *Thread) int {
 		if !isText {
 			source = readSourceFromLuaCallback(t, reader)
@@ -290,7 +290,7 @@ func baseLoad(t *Thread) int {
 	case err != nil && err.AbortReason != nil:
 		panic(err)
 	case err != nil:
-		t.frames, t.stackTop, t.nestedNativeCallCount, t.goStackDepth = t.frames[:frames], top, nested, depth
+		t.frames, t.stackTop, t.nativeDepth, t.goStackDepth = t.frames[:frames], top, nested, depth
 		return t.Return(Value{}, err.value)
 	case env != nil:
 		fn.function().env = env
@@ -332,7 +332,7 @@ func shortenChunkName(name string) string {
 // fenvTargetFunction returns the function whose environment Lua's getfenv or
 // setfenv should access, as given by their first argument. It returns nil if
 // that argument is stack level 0, which refers to the global environment.
-func fenvTargetFunction(t *Thread) *luaOrNativeFunction {
+func fenvTargetFunction(t *Thread) *function {
 	if fn := t.Arg(1).function(); fn != nil {
 		return fn
 	}
@@ -371,11 +371,11 @@ func baseSetfenv(t *Thread) int {
 func collectGarbage(t *Thread) int {
 	switch option := t.OptString(1, "collect"); option {
 	case "collect":
-		t.measureHeapAndReserveBytes(0)
+		t.measureAndReserve(0)
 	case "count":
 		return t.Return(NumberValue(float64(t.usedBytes) / 1024))
 	case "step":
-		t.measureHeapAndReserveBytes(0)
+		t.measureAndReserve(0)
 		return t.Return(Bool(true))
 	case "isrunning":
 		return t.Return(Bool(true))

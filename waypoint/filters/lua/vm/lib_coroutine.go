@@ -20,13 +20,13 @@ func coroutineLibrary() NativeFuncsByName {
 					return n
 				}
 				if s := err.value.asLuaString(); s != nil {
-					err.value = t.String(t.errorPositionPrefixAt(1) + s.text)
+					err.value = t.String(t.errorPrefix(1) + s.text)
 				}
 				panic(err)
 			}, co.asLuaValue()))
 		},
 		"yield":       func(t *Thread) int { return t.Yield(t.argCount) },
-		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nestedNativeCallCount == 0)) },
+		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nativeDepth == 0)) },
 		"running": func(t *Thread) int {
 			t.visibleToScript = true
 			return t.Return(t.asLuaValue(), Bool(false))

@@ -180,7 +180,7 @@ func (c formatSpec) formatDecimal(n float64) string {
 		precision = 6
 	}
 	format := func(verb byte, precision int) (mantissa, exponent string) {
-		text, tie := formatRoundingHalfAwayFromZero(n, verb, precision)
+		text, tie := formatRounded(n, verb, precision)
 		if !tie {
 			text = strconv.FormatFloat(n, verb, precision, 64)
 		}

@@ -27,7 +27,7 @@ const (
 	stringSize      = int(unsafe.Sizeof(luaString{}))
 	tableSize       = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
 	tableEntrySize  = int(unsafe.Sizeof(tableEntry{}))
-	functionSize    = int(unsafe.Sizeof(luaOrNativeFunction{})) + 8
+	functionSize    = int(unsafe.Sizeof(function{})) + 8
 	nativeFuncSize  = 32 // an estimate for the Go closure
 	upvalueCellSize = int(unsafe.Sizeof(upvalueCell{}))
 	userdataSize    = int(unsafe.Sizeof(Userdata{})) + 8
@@ -43,16 +43,16 @@ const maxBytesBeyondReservation = 32 << 10
 
 // A memoryUsageTracker tracks the memory of a State. All sizes are in bytes.
 type memoryUsageTracker struct {
-	budget                    Budget
-	bytesReservedFromBudget   int
-	reachableBytes            int // reachable at the last measurement
-	bytesReachableFromGlobals int // the part of reachableBytes that does not depend on a task
-	usedBytes                 int // reachableBytes plus later allocations
-	totalAllocatedBytes       int // allocated since the state was created
-	// bytesAllocatedByClosedThreads is the memory allocated by the tasks that
-	// were closed since the last measurement.
-	bytesAllocatedByClosedThreads int
-	gcMarkEpoch                   uint32
+	budget              Budget
+	reservedBytes       int
+	reachableBytes      int // reachable at the last measurement
+	globalBytes         int // the part of reachableBytes that does not depend on a task
+	usedBytes           int // reachableBytes plus later allocations
+	totalAllocatedBytes int // allocated since the state was created
+	// closedThreadBytes is the memory allocated by the tasks that were closed
+	// since the last measurement.
+	closedThreadBytes int
+	gcMarkEpoch       uint32
 }
 
 // chargeAllocation counts n bytes that are about to be allocated against the
@@ -60,13 +60,13 @@ type memoryUsageTracker struct {
 // little memory.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
-	if s.usedBytes += n; s.usedBytes > s.bytesReservedFromBudget+maxBytesBeyondReservation && s.runningThread != nil {
-		s.measureHeapAndReserveBytes(n)
+	if s.usedBytes += n; s.usedBytes > s.reservedBytes+maxBytesBeyondReservation && s.runningThread != nil {
+		s.measureAndReserve(n)
 	}
 }
 
-func (s *State) measureHeapAndReserveBytes(n int) {
-	s.measureReachableMemory()
+func (s *State) measureAndReserve(n int) {
+	s.measureReachable()
 	if !s.resizeMemoryReservation(s.reachableBytes + n) {
 		AbortScript(ErrMemoryLimit)
 	}
@@ -77,17 +77,17 @@ func (s *State) measureHeapAndReserveBytes(n int) {
 // [Budget] to the given number of bytes plus some headroom. It returns false if
 // the memory is not available.
 func (s *State) resizeMemoryReservation(need int) bool {
-	small := need < 4*maxBytesBeyondReservation && need < s.bytesReservedFromBudget+maxBytesBeyondReservation/2
-	return s.trySetReservedMemory(need+need/2) || s.trySetReservedMemory(need+need/16) || small
+	small := need < 4*maxBytesBeyondReservation && need < s.reservedBytes+maxBytesBeyondReservation/2
+	return s.setReserved(need+need/2) || s.setReserved(need+need/16) || small
 }
 
-func (s *State) trySetReservedMemory(total int) bool {
-	if total <= s.bytesReservedFromBudget {
-		s.budget.Release(s.bytesReservedFromBudget - total)
-	} else if !s.budget.Reserve(total - s.bytesReservedFromBudget) {
+func (s *State) setReserved(total int) bool {
+	if total <= s.reservedBytes {
+		s.budget.Release(s.reservedBytes - total)
+	} else if !s.budget.Reserve(total - s.reservedBytes) {
 		return false
 	}
-	s.bytesReservedFromBudget = total
+	s.reservedBytes = total
 	return true
 }
 
@@ -96,21 +96,21 @@ func (s *State) trySetReservedMemory(total int) bool {
 // The result is based on the last measurement of the Lua heap, so recent growth
 // may be missed.
 func (s *State) GlobalsExceedBytes(limit int) bool {
-	if s.bytesReachableFromGlobals > limit {
+	if s.globalBytes > limit {
 		// The script may have dropped the data since.
-		s.measureReachableMemory()
+		s.measureReachable()
 	}
-	return s.bytesReachableFromGlobals > limit
+	return s.globalBytes > limit
 }
 
-// measureReachableMemory finds the reachable memory and clears the entries of
-// weak tables that refer to unreachable objects.
-func (s *State) measureReachableMemory() {
+// measureReachable finds the reachable memory and clears the entries of weak
+// tables that refer to unreachable objects.
+func (s *State) measureReachable() {
 	s.gcMarkEpoch++
 	w := heapWalker{
 		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)),
 		modeMetafieldName: s.metamethodNames[eventMode],
-		grayObjects:       s.reusableHeapWalkStack,
+		grayObjects:       s.walkStack,
 	}
 	w.markValue(s.globals.Value())
 	w.markValue(s.Registry.Value())
@@ -118,22 +118,22 @@ func (s *State) measureReachableMemory() {
 		w.markTable(meta)
 	}
 	w.visitGrayObjects()
-	s.bytesReachableFromGlobals = w.reachableBytes
+	s.globalBytes = w.reachableBytes
 	for t := s.openTopLevelThreads; t != nil; t = t.nextRootThread {
 		w.markValue(t.asLuaValue())
 	}
 	w.visitGrayObjects()
 	w.clearWeakEntries()
 	if s.lastConcatResult != nil && s.lastConcatResult.gcMark != s.gcMarkEpoch {
-		s.lastConcatResult, s.lastConcatResultBuffer = nil, nil
+		s.lastConcatResult, s.concatBuf = nil, nil
 	}
 	if cap(w.grayObjects) <= 256 {
 		clear(w.grayObjects[:cap(w.grayObjects)])
-		s.reusableHeapWalkStack = w.grayObjects
+		s.walkStack = w.grayObjects
 	} else {
-		s.reusableHeapWalkStack = nil
+		s.walkStack = nil
 	}
-	s.reachableBytes, s.usedBytes, s.bytesAllocatedByClosedThreads = w.reachableBytes, w.reachableBytes, 0
+	s.reachableBytes, s.usedBytes, s.closedThreadBytes = w.reachableBytes, w.reachableBytes, 0
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.
@@ -227,7 +227,7 @@ func (w *heapWalker) visitTable(t *Table) {
 	}
 }
 
-func (w *heapWalker) visitFunction(f *luaOrNativeFunction) {
+func (w *heapWalker) visitFunction(f *function) {
 	w.reachableBytes += functionSize + 8*len(f.upvalues)
 	w.markTable(f.env)
 	for _, c := range f.upvalues {
@@ -259,7 +259,7 @@ func (w *heapWalker) visitProto(p *funcProto) {
 
 func (w *heapWalker) visitThread(t *Thread) {
 	w.reachableBytes += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize +
-		t.scratchMemoryBytes + t.retainedBytes
+		t.scratchBytes + t.retainedBytes
 	end := min(t.usedStackSlots(), len(t.stack))
 	for _, v := range t.stack[:end] {
 		w.markValue(v)
@@ -294,12 +294,12 @@ func (w *heapWalker) clearWeakEntries() {
 	}
 }
 
-// ChargeTemporaryMemory counts n bytes of Go memory against the script's memory
-// limit. A library function calls it for buffers that are not Lua values. The
-// bytes stay counted until that function returns.
-func (t *Thread) ChargeTemporaryMemory(n int) {
+// ChargeScratch counts n bytes of Go memory against the script's memory limit.
+// A library function calls it for buffers that are not Lua values. The bytes
+// stay counted until that function returns.
+func (t *Thread) ChargeScratch(n int) {
 	t.chargeAllocation(n)
-	t.scratchMemoryBytes += n
+	t.scratchBytes += n
 }
 
 // CountGoMemoryAgainstLimit counts n bytes of Go memory against the script's
@@ -320,8 +320,8 @@ type stringBuilder struct {
 func (b *stringBuilder) write(text string) {
 	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
 		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
-		b.thread.ChargeTemporaryMemory(size)
-		b.thread.scratchMemoryBytes -= cap(b.bytes)
+		b.thread.ChargeScratch(size)
+		b.thread.scratchBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
 	b.thread.CheckTime()

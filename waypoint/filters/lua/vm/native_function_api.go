@@ -129,20 +129,20 @@ func (t *Thread) Raise(v Value) { panic(&Error{value: v}) }
 // Errorf raises a Lua error from a function implemented in Go. The message
 // includes the source position of the Lua code that called the function.
 func (t *Thread) Errorf(format string, args ...any) {
-	t.Raise(t.String(t.errorPositionPrefixAt(1) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.errorPrefix(1) + fmt.Sprintf(format, args...)))
 }
 
 // RaiseUnsupported is like Errorf, but marks the error as caused by a feature
 // that Envoy has and this interpreter lacks.
 func (t *Thread) RaiseUnsupported(format string, args ...any) {
 	panic(&Error{
-		value: t.String(t.errorPositionPrefixAt(1) + fmt.Sprintf(format, args...)), IsUnsupportedFeature: true,
+		value: t.String(t.errorPrefix(1) + fmt.Sprintf(format, args...)), IsUnsupportedFeature: true,
 	})
 }
 
 // runtimeError raises an error from the instruction that is being executed.
 func (t *Thread) runtimeError(format string, args ...any) {
-	t.Raise(t.String(t.errorPositionPrefixAt(0) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.errorPrefix(0) + fmt.Sprintf(format, args...)))
 }
 
 // typeError raises a Lua error because an operation does not support the type
@@ -182,14 +182,14 @@ func (f *frame) currentPos() *sourcePos {
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil && operand != noOperand {
-		return f.fn.proto.operandNames[o.indexesOfOperandNames[operand]]
+		return f.fn.proto.operandNames[o.operandNames[operand]]
 	}
 	return ""
 }
 
-// errorPositionPrefixAt returns "chunk:line: " for the given level of the call
-// stack, or "" if that level is not a Lua function.
-func (t *Thread) errorPositionPrefixAt(level int) string {
+// errorPrefix returns "chunk:line: " for the given level of the call stack, or
+// "" if that level is not a Lua function.
+func (t *Thread) errorPrefix(level int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil {
 		return f.fn.proto.chunkName + ":" + strconv.Itoa(int(o.line)) + ": "
@@ -201,7 +201,7 @@ func (t *Thread) errorPositionPrefixAt(level int) string {
 // the call stack, or "" if there is none.
 func (t *Thread) errorPositionPrefix() string {
 	for level := range t.frames {
-		if where := t.errorPositionPrefixAt(level); where != "" {
+		if where := t.errorPrefix(level); where != "" {
 			return where
 		}
 	}

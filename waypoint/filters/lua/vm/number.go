@@ -19,18 +19,18 @@ func formatNumber(n float64) string {
 	case math.IsInf(n, -1):
 		return "-inf"
 	}
-	if text, ok := formatRoundingHalfAwayFromZero(n, 'e', 13); ok {
+	if text, ok := formatRounded(n, 'e', 13); ok {
 		n, _ = strconv.ParseFloat(text, 64)
 	}
 	return strconv.FormatFloat(n, 'g', 14, 64)
 }
 
-// formatRoundingHalfAwayFromZero handles the case in which strconv and LuaJIT
-// format a number differently. If n is exactly halfway between two results,
-// strconv may round it toward zero, but LuaJIT always rounds away from zero. In
-// that case it returns LuaJIT's result and true. Otherwise it returns false.
-// verb ('e' or 'f') and precision are the same as in strconv.
-func formatRoundingHalfAwayFromZero(n float64, verb byte, precision int) (string, bool) {
+// formatRounded handles the case in which strconv and LuaJIT format a number
+// differently. If n is exactly halfway between two results, strconv may round
+// it toward zero, but LuaJIT always rounds away from zero. In that case it
+// returns LuaJIT's result and true. Otherwise it returns false. verb ('e' or
+// 'f') and precision are the same as in strconv.
+func formatRounded(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
 	kept, endsInFive := strings.CutSuffix(digits, "5")

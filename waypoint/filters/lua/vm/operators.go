@@ -59,9 +59,8 @@ func (s *State) metamethod(v Value, e metamethodID) Value {
 	return Value{}
 }
 
-// metamethodOfEitherOperand returns the metamethod e of x, or that of y if x
-// has none.
-func (s *State) metamethodOfEitherOperand(x, y Value, e metamethodID) Value {
+// binaryMetamethod returns the metamethod e of x, or that of y if x has none.
+func (s *State) binaryMetamethod(x, y Value, e metamethodID) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
 	}
@@ -72,7 +71,7 @@ func (s *State) metamethodOfEitherOperand(x, y Value, e metamethodID) Value {
 // arguments. results specifies where the return values go. The call uses the
 // stack slots above the running function's registers, so those registers are
 // preserved.
-func (t *Thread) startMetamethod(results returnValueDestination, handler Value, args ...Value) {
+func (t *Thread) startMetamethod(results returnTarget, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.registerBase) + f.fn.proto.registerCount
 	t.stackTop = slot
@@ -80,7 +79,7 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 	t.Return(args...)
 	if results.actionAfterReturn == afterReturnSkipJumpIfTrue ||
 		results.actionAfterReturn == afterReturnSkipJumpIfFalse ||
-		results.expectedResultCount == 0 {
+		results.wantResults == 0 {
 		results.firstStackSlot = int32(slot)
 	}
 	if handler.function() == nil && t.metamethod(handler, eventCall).function() == nil {
@@ -89,14 +88,13 @@ func (t *Thread) startMetamethod(results returnValueDestination, handler Value, 
 	t.enterCall(slot, len(args), results)
 }
 
-// lookupValueOrMetamethod evaluates the Lua expression object[key] as far as it
-// can without calling a function. It follows __index metamethods that are
-// tables.
+// lookup evaluates the Lua expression object[key] as far as it can without
+// calling a function. It follows __index metamethods that are tables.
 //
 // If the lookup completes, v is the value and handler is nil. If the lookup
 // reaches an __index metamethod that is a function, handler is that function.
 // The caller must then call handler(v, key).
-func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
+func (t *Thread) lookup(object, key Value) (v, handler Value) {
 	operand := 0
 	for range maxIndexMetamethodChain {
 		table := object.Table()
@@ -121,31 +119,31 @@ func (t *Thread) lookupValueOrMetamethod(object, key Value) (v, handler Value) {
 	return Value{}, Value{}
 }
 
-// getFieldOrCallMetamethod stores object[key] in the stack slot dst. It returns
-// false if it started a metamethod call instead.
-func (t *Thread) getFieldOrCallMetamethod(object, key Value, dst int) (done bool) {
-	v, handler := t.lookupValueOrMetamethod(object, key)
+// getField stores object[key] in the stack slot dst. It returns false if it
+// started a metamethod call instead.
+func (t *Thread) getField(object, key Value, dst int) (done bool) {
+	v, handler := t.lookup(object, key)
 	if handler.IsNil() {
 		t.stack[dst] = v
 		return true
 	}
-	t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, key)
+	t.startMetamethod(returnTarget{firstStackSlot: int32(dst), wantResults: 1}, handler, v, key)
 	return false
 }
 
 // indexWithMetamethods returns object[key], and calls an __index metamethod if
 // necessary. It is for library functions implemented in Go.
 func (t *Thread) indexWithMetamethods(object, key Value) Value {
-	v, handler := t.lookupValueOrMetamethod(object, key)
+	v, handler := t.lookup(object, key)
 	if handler.IsNil() {
 		return v
 	}
 	return t.Call(handler, v, key)
 }
 
-// setFieldOrCallMetamethod assigns v to object[key]. It returns false if it
-// started a metamethod call instead.
-func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
+// setField assigns v to object[key]. It returns false if it started a
+// metamethod call instead.
+func (t *Thread) setField(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexMetamethodChain {
 		t.CheckTime()
@@ -157,7 +155,7 @@ func (t *Thread) setFieldOrCallMetamethod(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.startMetamethod(returnValueDestination{}, handler, object, key, v)
+			t.startMetamethod(returnTarget{}, handler, object, key, v)
 			return false
 		}
 		object, operand = handler, noOperand
@@ -187,10 +185,10 @@ func (t *Thread) arithmeticSlowPath(op opcode, x, y Value, dst int) {
 		t.stack[dst] = NumberValue(applyArithmetic(op, a, b))
 		return
 	}
-	handler := t.metamethodOfEitherOperand(x, y, eventAdd+metamethodID(op-opAdd))
+	handler := t.binaryMetamethod(x, y, eventAdd+metamethodID(op-opAdd))
 	switch {
 	case !handler.IsNil():
-		t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, x, y)
+		t.startMetamethod(returnTarget{firstStackSlot: int32(dst), wantResults: 1}, handler, x, y)
 	case xOK:
 		t.typeError(y, "perform arithmetic on", 1)
 	default:
@@ -206,7 +204,7 @@ func (t *Thread) evalLengthOperator(v Value, dst int) (done bool) {
 		return true
 	}
 	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
-		t.startMetamethod(returnValueDestination{firstStackSlot: int32(dst), expectedResultCount: 1}, handler, v, v)
+		t.startMetamethod(returnTarget{firstStackSlot: int32(dst), wantResults: 1}, handler, v, v)
 		return false
 	}
 	if v.Table() == nil {
@@ -242,11 +240,11 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 			return false, true
 		}
 	case opLess:
-		handler = t.metamethodOfEitherOperand(x, y, eventLess)
+		handler = t.binaryMetamethod(x, y, eventLess)
 	default:
-		if handler = t.metamethodOfEitherOperand(x, y, eventLessEqual); handler.IsNil() {
+		if handler = t.binaryMetamethod(x, y, eventLessEqual); handler.IsNil() {
 			// Without __le, x <= y is not (y < x).
-			if handler = t.metamethodOfEitherOperand(y, x, eventLess); !handler.IsNil() {
+			if handler = t.binaryMetamethod(y, x, eventLess); !handler.IsNil() {
 				x, y, jumpIf = y, x, !jumpIf
 			}
 		}
@@ -258,7 +256,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if jumpIf {
 		then = afterReturnSkipJumpIfFalse
 	}
-	t.startMetamethod(returnValueDestination{expectedResultCount: 1, actionAfterReturn: then}, handler, x, y)
+	t.startMetamethod(returnTarget{wantResults: 1, actionAfterReturn: then}, handler, x, y)
 	return false, false
 }
 
@@ -279,7 +277,7 @@ func (t *Thread) less(x, y Value) bool {
 	if a, b := x.asLuaString(), y.asLuaString(); a != nil && b != nil {
 		return a.text < b.text
 	}
-	handler := t.metamethodOfEitherOperand(x, y, eventLess)
+	handler := t.binaryMetamethod(x, y, eventLess)
 	if handler.IsNil() {
 		t.raiseCompareError(x, y)
 	}
@@ -304,15 +302,15 @@ func (t *Thread) concat(first, last int) (done bool) {
 			last = from
 			continue
 		}
-		handler := t.metamethodOfEitherOperand(x, y, eventConcat)
+		handler := t.binaryMetamethod(x, y, eventConcat)
 		if handler.IsNil() {
 			if !isStringOrNumber(x) {
 				y, last = x, last-1
 			}
 			t.raiseConcatError(y, last-first)
 		}
-		t.startMetamethod(returnValueDestination{
-			firstStackSlot: int32(last - 1), expectedResultCount: 1, actionAfterReturn: afterReturnResumeConcat,
+		t.startMetamethod(returnTarget{
+			firstStackSlot: int32(last - 1), wantResults: 1, actionAfterReturn: afterReturnResumeConcat,
 		},
 			handler, x, y)
 		return false
@@ -360,7 +358,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		}
 		return s.Bytes(small[:n])
 	}
-	b := s.lastConcatResultBuffer
+	b := s.concatBuf
 	if first := parts[0].asLuaString(); first == s.lastConcatResult && size <= cap(b) {
 		s.chargeAllocation(stringSize + size - len(b))
 		parts = parts[1:]
@@ -373,6 +371,6 @@ func (s *State) joinStrings(parts []Value) Value {
 		b = append(b, v.asLuaString().text...)
 	}
 	result := newStringNoCopy(b)
-	s.lastConcatResult, s.lastConcatResultBuffer = result.asLuaString(), b
+	s.lastConcatResult, s.concatBuf = result.asLuaString(), b
 	return result
 }

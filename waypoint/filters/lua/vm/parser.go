@@ -20,28 +20,28 @@ type UndeclaredReference struct {
 // A parser builds the syntax tree of a chunk.
 type parser struct {
 	lexer
-	functionBeingParsed *functionNode
-	visibleVariables    []*variable // the visible variables, innermost last
+	fn               *functionNode
+	visibleVariables []*variable // the visible variables, innermost last
 	// firstLocalIndex is the index in scope of the current function's first
 	// variable.
-	firstLocalIndex       int
-	nestingDepth          int
-	onUndeclaredReference func(UndeclaredReference) // may be nil
+	firstLocalIndex int
+	nestingDepth    int
+	onUndeclared    func(UndeclaredReference) // may be nil
 }
 
-func (p *parser) reportUndeclaredReference(name string) {
-	if p.onUndeclaredReference != nil {
-		p.onUndeclaredReference(UndeclaredReference{p.previousTokenLine, name})
+func (p *parser) reportUndeclared(name string) {
+	if p.onUndeclared != nil {
+		p.onUndeclared(UndeclaredReference{p.previousTokenLine, name})
 	}
 }
 
-func (p *parser) chargeSyntaxNodeCost() {
-	p.thread.ChargeTemporaryMemory(estimatedBytesPerASTNode)
+func (p *parser) chargeNode() {
+	p.thread.ChargeScratch(estimatedBytesPerASTNode)
 	p.thread.CheckTime()
 }
 
 func (p *parser) newExpr(e expr) *expr {
-	p.chargeSyntaxNodeCost()
+	p.chargeNode()
 	if e.line == 0 {
 		e.line = p.previousTokenLine
 	}
@@ -92,8 +92,8 @@ func (p *parser) incNestingDepth() {
 }
 
 func (p *parser) newVariable(name string) *variable {
-	p.chargeSyntaxNodeCost()
-	return &variable{name: name, declaringFunction: p.functionBeingParsed}
+	p.chargeNode()
+	return &variable{name: name, declaringFunction: p.fn}
 }
 
 // parseVariables parses a list of variable names. The variables are not visible
@@ -108,8 +108,7 @@ func (p *parser) parseVariables() []*variable {
 
 func (p *parser) declareLocals(list ...*variable) {
 	if p.visibleVariables = append(p.visibleVariables, list...); len(p.visibleVariables)-p.firstLocalIndex > maxLocals {
-		p.raiseSyntaxErrorAt(p.line, "function at line %d has more than %d local variables",
-			p.functionBeingParsed.line, maxLocals)
+		p.errorAt(p.line, "function at line %d has more than %d local variables", p.fn.line, maxLocals)
 	}
 }
 
@@ -117,22 +116,22 @@ func (p *parser) resolveName(name string) *expr {
 	p.thread.CheckTime()
 	for _, v := range slices.Backward(p.visibleVariables) {
 		if v.name == name {
-			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.functionBeingParsed
+			v.capturedByClosure = v.capturedByClosure || v.declaringFunction != p.fn
 			return p.newExpr(expr{kind: exprLocal, variable: v})
 		}
 	}
-	p.reportUndeclaredReference(name)
+	p.reportUndeclared(name)
 	return p.newExpr(expr{kind: exprGlobal, literalOrName: name})
 }
 
 // parseChunk parses the whole source as the body of a function.
 func (p *parser) parseChunk() *functionNode {
-	p.functionBeingParsed = &functionNode{variadic: true}
+	p.fn = &functionNode{variadic: true}
 	p.next()
-	p.functionBeingParsed.body = p.parseStatements()
-	p.functionBeingParsed.endLine = p.previousTokenLine
+	p.fn.body = p.parseStatements()
+	p.fn.endLine = p.previousTokenLine
 	p.expect(tokenEOF)
-	return p.functionBeingParsed
+	return p.fn
 }
 
 func (p *parser) atBlockEnd() bool {
@@ -148,7 +147,7 @@ func (p *parser) parseStatements() []*stmt {
 		if p.accept(";") {
 			continue
 		}
-		p.chargeSyntaxNodeCost()
+		p.chargeNode()
 		s := &stmt{line: p.line}
 		p.parseStatement(s)
 		if list = append(list, s); s.kind == stmtReturn {
@@ -290,9 +289,9 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 }
 
 func (p *parser) parseFunctionBody(line int, method bool) *expr {
-	p.chargeSyntaxNodeCost()
-	f, outer, first := &functionNode{line: line}, p.functionBeingParsed, p.firstLocalIndex
-	p.functionBeingParsed, p.firstLocalIndex = f, len(p.visibleVariables)
+	p.chargeNode()
+	f, outer, first := &functionNode{line: line}, p.fn, p.firstLocalIndex
+	p.fn, p.firstLocalIndex = f, len(p.visibleVariables)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
@@ -306,7 +305,7 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.declareLocals(f.params...)
 	f.body, f.endLine = p.parseStatements(), p.line
 	p.expectClosing("end", "function", line)
-	p.functionBeingParsed, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
+	p.fn, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
 	return p.newExpr(expr{kind: exprFunction, function: f})
 }
 
@@ -383,7 +382,7 @@ func (p *parser) parseOperand() *expr {
 	case tokenString:
 		e.kind, e.literalOrName = exprString, p.tokenText
 	case "...":
-		if e.kind = exprVarargs; !p.functionBeingParsed.variadic {
+		if e.kind = exprVarargs; !p.fn.variadic {
 			p.raiseSyntaxError("cannot use '...' outside a vararg function")
 		}
 	case "{":
@@ -398,15 +397,15 @@ func (p *parser) parseOperand() *expr {
 	return p.newExpr(e)
 }
 
-// parseNameAsStringKey parses a name that is used as a string key.
-func (p *parser) parseNameAsStringKey() *expr {
+// parseNameKey parses a name that is used as a string key.
+func (p *parser) parseNameKey() *expr {
 	return p.newExpr(expr{kind: exprString, literalOrName: p.parseName()})
 }
 
 func (p *parser) parseField(object *expr) *expr {
-	key := p.parseNameAsStringKey()
-	if object.kind == exprGlobal && p.onUndeclaredReference != nil {
-		p.reportUndeclaredReference(object.literalOrName + "." + key.literalOrName)
+	key := p.parseNameKey()
+	if object.kind == exprGlobal && p.onUndeclared != nil {
+		p.reportUndeclared(object.literalOrName + "." + key.literalOrName)
 	}
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
 }
@@ -432,8 +431,8 @@ func (p *parser) parseSuffixedExpr() *expr {
 			e = p.newExpr(expr{kind: exprIndex, left: e, right: p.parseExpr()})
 			p.expect("]")
 		case p.accept(":"):
-			method := p.parseNameAsStringKey()
-			p.reportUndeclaredReference(":" + method.literalOrName)
+			method := p.parseNameKey()
+			p.reportUndeclared(":" + method.literalOrName)
 			e = p.parseCall(e, method)
 		case p.token == "(", p.token == "{", p.token == tokenString:
 			e = p.parseCall(e, nil)
@@ -461,7 +460,7 @@ func (p *parser) parseCall(callee, method *expr) *expr {
 	}
 	if callee.kind == exprGlobal && callee.literalOrName == "require" && len(e.subexprs) > 0 &&
 		e.subexprs[0].kind == exprString {
-		p.reportUndeclaredReference("require " + e.subexprs[0].literalOrName)
+		p.reportUndeclared("require " + e.subexprs[0].literalOrName)
 	}
 	return e
 }
@@ -476,7 +475,7 @@ func (p *parser) parseTable() *expr {
 			p.expect("]")
 			p.expect("=")
 		} else if p.token == tokenName && p.lookahead() == "=" {
-			key = p.parseNameAsStringKey()
+			key = p.parseNameKey()
 			p.next()
 		}
 		if e.subexprs = append(e.subexprs, key, p.parseExpr()); !p.accept(",") && !p.accept(";") {

@@ -78,14 +78,14 @@ type State struct {
 	runningThread *Thread // nil if no task is running
 	goStackDepth  int     // how many interpreter loops are on the Go stack
 
-	openTopLevelThreads   *Thread // the list of open tasks
-	reusableRootThread    *Thread
-	reusableHeapWalkStack []Value
+	openTopLevelThreads *Thread // the list of open tasks
+	reusableRootThread  *Thread
+	walkStack           []Value
 
 	// lastConcatResult is the result of the last long concatenation, and
-	// lastConcatResultBuffer is its backing memory. See [State.joinStrings].
-	lastConcatResult       *luaString
-	lastConcatResultBuffer []byte
+	// concatBuf is its backing memory. See [State.joinStrings].
+	lastConcatResult *luaString
+	concatBuf        []byte
 }
 
 // New returns a Lua interpreter with the standard library loaded. The
@@ -108,7 +108,7 @@ func (s *State) Globals() *Table { return s.globals }
 
 // Close returns all memory that the Lua state has reserved to its [Budget]. All
 // threads created with [State.NewRootThread] must already be closed.
-func (s *State) Close() { s.trySetReservedMemory(0) }
+func (s *State) Close() { s.setReserved(0) }
 
 // NewRootThread returns a top-level Lua thread, on which Go code can run a Lua
 // function by calling [Thread.Resume]. host is an arbitrary value that Go
@@ -190,7 +190,7 @@ func (s *State) CloseRootThread(t *Thread) {
 	} else {
 		s.openTopLevelThreads = t.nextRootThread
 	}
-	s.bytesAllocatedByClosedThreads += t.allocatedBytes
+	s.closedThreadBytes += t.allocatedBytes
 	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.visibleToScript
 	*t = Thread{State: s, rootThread: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
@@ -198,9 +198,8 @@ func (s *State) CloseRootThread(t *Thread) {
 		clear(frames)
 		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
 	}
-	if s.bytesAllocatedByClosedThreads > max(s.reachableBytes/4, maxBytesBeyondReservation) ||
-		s.bytesReservedFromBudget == 0 {
-		s.measureReachableMemory()
+	if s.closedThreadBytes > max(s.reachableBytes/4, maxBytesBeyondReservation) || s.reservedBytes == 0 {
+		s.measureReachable()
 		// If this fails, so does the next task that allocates.
 		s.resizeMemoryReservation(s.reachableBytes)
 	}

@@ -294,7 +294,7 @@ func debugTraceback(t *Thread) int {
 			b.write("\n\t...")
 			level = len(of.frames) - tail
 		}
-		where, name := of.errorPositionPrefixAt(level), of.operandName(level+1, 0)
+		where, name := of.errorPrefix(level), of.operandName(level+1, 0)
 		if where == "" {
 			where = "[C]: "
 		}

@@ -64,7 +64,7 @@ func hashOf(key Value) uint32 {
 	if key.isNumber() && key.float() == 0 {
 		return 0 // 0 and -0 are the same key.
 	}
-	return uint32(maphash.Comparable(hashSeed, key.typeTagOrFloatBits^uint64(uintptr(key.objectPtr))))
+	return uint32(maphash.Comparable(hashSeed, key.bits^uint64(uintptr(key.objectPtr))))
 }
 
 // findEntry returns the index of key in t.hashEntries, or -1 if the key is not

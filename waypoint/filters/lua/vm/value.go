@@ -8,14 +8,13 @@ import (
 
 // Value is a Lua value. The zero Value is nil.
 //
-// For a number, objectPtr points to sentinelForNumberValues and
-// typeTagOrFloatBits holds the bits of the float64. For any other value,
-// typeTagOrFloatBits holds the [Kind] and objectPtr points to the object, if
-// there is one. Unlike an interface, this layout stores a number without
-// allocating.
+// For a number, objectPtr points to sentinelForNumberValues and bits holds the
+// bits of the float64. For any other value, bits holds the [Kind] and objectPtr
+// points to the object, if there is one. Unlike an interface, this layout
+// stores a number without allocating.
 type Value struct {
-	objectPtr          unsafe.Pointer
-	typeTagOrFloatBits uint64
+	objectPtr unsafe.Pointer
+	bits      uint64
 }
 
 // sentinelForNumberValues marks a [Value] as a number: the Value's object
@@ -58,9 +57,9 @@ func Int(n int) Value { return NumberValue(float64(n)) }
 // Bool returns b as a Value.
 func Bool(b bool) Value {
 	if b {
-		return Value{typeTagOrFloatBits: uint64(KindTrue)}
+		return Value{bits: uint64(KindTrue)}
 	}
-	return Value{typeTagOrFloatBits: uint64(KindFalse)}
+	return Value{bits: uint64(KindFalse)}
 }
 
 // Kind returns the type of v.
@@ -68,41 +67,40 @@ func (v Value) Kind() Kind {
 	if v.isNumber() {
 		return KindNumber
 	}
-	return Kind(v.typeTagOrFloatBits)
+	return Kind(v.bits)
 }
 
 // IsNil reports whether v is nil.
 func (v Value) IsNil() bool { return v == Value{} }
 
 // Truthy reports whether v is neither nil nor false.
-func (v Value) Truthy() bool { return v.objectPtr != nil || v.typeTagOrFloatBits == uint64(KindTrue) }
+func (v Value) Truthy() bool { return v.objectPtr != nil || v.bits == uint64(KindTrue) }
 
 func (v Value) isNumber() bool { return v.objectPtr == unsafe.Pointer(&sentinelForNumberValues) }
-func (v Value) float() float64 { return math.Float64frombits(v.typeTagOrFloatBits) }
+func (v Value) float() float64 { return math.Float64frombits(v.bits) }
 
-// pointerIfTypeMatches returns the object pointer of v if v has kind k, and nil
-// otherwise. Every conversion of that pointer to a concrete type goes through
-// this check.
-func (v Value) pointerIfTypeMatches(k Kind) unsafe.Pointer {
-	if v.typeTagOrFloatBits != uint64(k) || v.isNumber() {
+// pointerAs returns the object pointer of v if v has kind k, and nil otherwise.
+// Every conversion of that pointer to a concrete type goes through this check.
+func (v Value) pointerAs(k Kind) unsafe.Pointer {
+	if v.bits != uint64(k) || v.isNumber() {
 		return nil
 	}
 	return v.objectPtr
 }
 
 // Table returns v as a table, or nil if it is not one.
-func (v Value) Table() *Table { return (*Table)(v.pointerIfTypeMatches(KindTable)) }
+func (v Value) Table() *Table { return (*Table)(v.pointerAs(KindTable)) }
 
 // Userdata returns v as a userdata object, or nil if it is not one.
-func (v Value) Userdata() *Userdata { return (*Userdata)(v.pointerIfTypeMatches(KindUserdata)) }
+func (v Value) Userdata() *Userdata { return (*Userdata)(v.pointerAs(KindUserdata)) }
 
-func (v Value) asLuaString() *luaString { return (*luaString)(v.pointerIfTypeMatches(KindString)) }
-func (v Value) function() *luaOrNativeFunction {
-	return (*luaOrNativeFunction)(v.pointerIfTypeMatches(KindFunction))
+func (v Value) asLuaString() *luaString { return (*luaString)(v.pointerAs(KindString)) }
+func (v Value) function() *function {
+	return (*function)(v.pointerAs(KindFunction))
 }
-func (v Value) thread() *Thread { return (*Thread)(v.pointerIfTypeMatches(KindThread)) }
+func (v Value) thread() *Thread { return (*Thread)(v.pointerAs(KindThread)) }
 func (v Value) asUpvalueCell() *upvalueCell {
-	return (*upvalueCell)(v.pointerIfTypeMatches(kindUpvalueCell))
+	return (*upvalueCell)(v.pointerAs(kindUpvalueCell))
 }
 
 // Value returns t as a Value.
@@ -111,10 +109,10 @@ func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable
 // AsLuaValue returns u as a Value.
 func (u *Userdata) AsLuaValue() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
 
-func (s *luaString) value() Value           { return Value{unsafe.Pointer(s), uint64(KindString)} }
-func (f *luaOrNativeFunction) value() Value { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
-func (t *Thread) asLuaValue() Value         { return Value{unsafe.Pointer(t), uint64(KindThread)} }
-func (c *upvalueCell) value() Value         { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
+func (s *luaString) value() Value   { return Value{unsafe.Pointer(s), uint64(KindString)} }
+func (f *function) value() Value    { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
+func (t *Thread) asLuaValue() Value { return Value{unsafe.Pointer(t), uint64(KindThread)} }
+func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindUpvalueCell)} }
 
 // CoerceToString returns v if it is a string, or formats v as Lua does if it is
 // a number. It returns false for any other value.
@@ -229,8 +227,8 @@ func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), l
 // pushes its results and returns their number.
 type NativeFunc func(t *Thread) int
 
-// A luaOrNativeFunction is a Lua closure or a NativeFunc.
-type luaOrNativeFunction struct {
+// A function is a Lua closure or a NativeFunc.
+type function struct {
 	proto    *funcProto // nil for a NativeFunc
 	native   NativeFunc
 	upvalues []*upvalueCell
@@ -249,7 +247,7 @@ type upvalueCell struct {
 // that they keep counting against the script's memory limit.
 func (s *State) NewFunction(f NativeFunc, keep ...Value) Value {
 	s.chargeAllocation(functionSize + nativeFuncSize + len(keep)*(8+upvalueCellSize))
-	fn := &luaOrNativeFunction{native: f, env: s.globals}
+	fn := &function{native: f, env: s.globals}
 	for _, v := range keep {
 		fn.upvalues = append(fn.upvalues, &upvalueCell{captured: v})
 	}

@@ -69,9 +69,8 @@ func (r *binaryReader) readBytes(n uint32) []byte {
 // readLengthPrefixed reads a length-prefixed sequence of bytes.
 func (r *binaryReader) readLengthPrefixed() []byte { return r.readBytes(r.readU32()) }
 
-// readMemoryOrTableLimits reads the initial and the maximum size of a memory or
-// a table.
-func (r *binaryReader) readMemoryOrTableLimits() (initial, limit uint64) {
+// readLimits reads the initial and the maximum size of a memory or a table.
+func (r *binaryReader) readLimits() (initial, limit uint64) {
 	flags := r.readByte()
 	initial, limit = uint64(r.readU32()), 1<<32-1
 	if flags&1 != 0 {

@@ -15,8 +15,8 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	if r.err == nil && uint64(n) != uint64(len(m.typeIndexByFunc)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
-	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.cpuCounterGlobalIndex())),
-		binary.AppendUvarint(nil, uint64(m.cpuCounterGlobalIndex())+1)
+	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.cpuGlobal())),
+		binary.AppendUvarint(nil, uint64(m.cpuGlobal())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(
@@ -43,7 +43,7 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 		// Growing the memory by zero pages makes wazero leave the machine code,
 		// which lets Go preempt the goroutine.
 		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst},
-		encodeUintAsSignedLEB128(OperationsPerCPUTimeSlice), set,
+		encodeSLEB128(OperationsPerCPUTimeSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
 	)
@@ -77,7 +77,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	f.rewrittenBody = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheckCode)), f.fuelCheckCode...)
 	// The second added local holds the stack size including this frame. Storing
 	// it before each call avoids restoring the global at every function exit.
-	stack := binary.AppendUvarint(nil, uint64(f.cpuCounterGlobalIndex())+2)
+	stack := binary.AppendUvarint(nil, uint64(f.cpuGlobal())+2)
 	frame := binary.AppendUvarint(nil, uint64(f.scratchLocal)+1)
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
@@ -105,7 +105,7 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 			} else if f.skipBulkOperands(r, subOpcode) {
 				f.rewrittenBody = append(f.rewrittenBody, code[from:at]...)
 				from = at
-				f.emitMeteringForBulkMemoryOp()
+				f.meterBulkOp()
 			}
 		default:
 			skipOperands(r, op)
@@ -118,22 +118,22 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	var prologue []byte
 	if calls {
 		prologue = slices.Concat(
-			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeUintAsSignedLEB128(64+8*f.scratchLocal),
+			[]byte{opGlobalGet}, stack, []byte{opConst}, encodeSLEB128(64+8*f.scratchLocal),
 			[]byte{opAdd, opLocalTee}, frame,
-			[]byte{opConst}, encodeUintAsSignedLEB128(maxStackBytes), []byte{opGreaterUnsigned},
-			f.generateTrapIfNonZero(TrapStackExceeded),
+			[]byte{opConst}, encodeSLEB128(maxStackBytes), []byte{opGreaterUnsigned},
+			f.trapIfNonZero(TrapStackExceeded),
 		)
 	}
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.rewrittenBody), nil
 }
 
-// generateTrapIfNonZero returns Wasm bytecode that pops an i32 from the stack
-// and traps if the value is not zero. Before trapping, the bytecode writes the
-// code reason to the exported global named [CPUBudgetGlobalName]. The host
-// reads that global to find out why the module trapped.
-func (f *funcRewriter) generateTrapIfNonZero(reason int8) []byte {
+// trapIfNonZero returns Wasm bytecode that pops an i32 from the stack and traps
+// if the value is not zero. Before trapping, the bytecode writes the code
+// reason to the exported global named [CPUBudgetGlobalName]. The host reads
+// that global to find out why the module trapped.
+func (f *funcRewriter) trapIfNonZero(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
-	return append(binary.AppendUvarint(code, uint64(f.cpuCounterGlobalIndex())+1), opUnreachable, opEnd)
+	return append(binary.AppendUvarint(code, uint64(f.cpuGlobal())+1), opUnreachable, opEnd)
 }
 
 // emitTableGrowCheck emits Wasm bytecode that traps if the preceding table.grow
@@ -148,15 +148,15 @@ func (f *funcRewriter) emitTableGrowCheck(table uint32) {
 	result := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual},
-		f.generateTrapIfNonZero(TrapTableExceeded),
+		f.trapIfNonZero(TrapTableExceeded),
 	)...)
 }
 
-// emitMeteringForBulkMemoryOp emits Wasm code that counts the next bulk memory
-// or table instruction against the CPU budget. Every 64 bytes written cost as
-// much as one loop iteration. The code reads the instruction's length operand
-// from the top of the stack and leaves it there.
-func (f *funcRewriter) emitMeteringForBulkMemoryOp() {
+// meterBulkOp emits Wasm code that counts the next bulk memory or table
+// instruction against the CPU budget. Every 64 bytes written cost as much as
+// one loop iteration. The code reads the instruction's length operand from the
+// top of the stack and leaves it there.
+func (f *funcRewriter) meterBulkOp() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.rewrittenBody = append(f.rewrittenBody, slices.Concat(
 		[]byte{opLocalTee}, length, f.getFuelCode, []byte{opLocalGet}, length,

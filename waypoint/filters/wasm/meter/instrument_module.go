@@ -33,11 +33,11 @@ const CPUBudgetGlobalName = "gowaypoint.slices"
 // into the module.
 const StackSizeGlobalName = "gowaypoint.stack"
 
-// CPUTimeSlicesAtStartup is the CPU budget that a Wasm module starts with, in
-// the global [CPUBudgetGlobalName]. It equals about a minute of CPU time. The
-// unit is [OperationsPerCPUTimeSlice] loop iterations or function calls. The
-// budget is enough for plugins that compile thousands of rules when they start.
-const CPUTimeSlicesAtStartup = 120_000
+// StartupSlices is the CPU budget that a Wasm module starts with, in the global
+// [CPUBudgetGlobalName]. It equals about a minute of CPU time. The unit is
+// [OperationsPerCPUTimeSlice] loop iterations or function calls. The budget is
+// enough for plugins that compile thousands of rules when they start.
+const StartupSlices = 120_000
 
 // These are the values of [CPUBudgetGlobalName] after a module has trapped on a
 // limit other than CPU time.
@@ -118,12 +118,11 @@ type moduleInfo struct {
 	isTableSizeCapped []bool
 }
 
-// cpuCounterGlobalIndex returns the index of the first of three globals that
-// [Instrument] appends to a Wasm module. That global counts down the loop
-// iterations and function calls left in the current unit of CPU budget. The
-// other two globals are exported as [CPUBudgetGlobalName] and
-// [StackSizeGlobalName].
-func (m *moduleInfo) cpuCounterGlobalIndex() uint32 {
+// cpuGlobal returns the index of the first of three globals that [Instrument]
+// appends to a Wasm module. That global counts down the loop iterations and
+// function calls left in the current unit of CPU budget. The other two globals
+// are exported as [CPUBudgetGlobalName] and [StackSizeGlobalName].
+func (m *moduleInfo) cpuGlobal() uint32 {
 	return m.importedGlobalCount + m.definedGlobalCount
 }
 
@@ -166,7 +165,7 @@ func Instrument(wasm []byte) ([]byte, error) {
 			return nil, fmt.Errorf("section %d is out of order", id)
 		}
 		if last < sectionOrder(sectionGlobal) && at > sectionOrder(sectionGlobal) {
-			emit(sectionGlobal, m.appendCPUAndStackGlobals([]byte{0}, &binaryReader{}))
+			emit(sectionGlobal, m.appendGlobals([]byte{0}, &binaryReader{}))
 		}
 		last = at
 		changed, err := m.rewriteSection(id, body)
@@ -223,13 +222,13 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 		m.hasMemory = m.hasMemory || r.readU32() > 0
 		return body, r.err
 	case sectionGlobal:
-		out = m.appendCPUAndStackGlobals(body, r)
+		out = m.appendGlobals(body, r)
 		return out, r.err
 	case sectionExport:
 		for i, name := range []string{CPUBudgetGlobalName, StackSizeGlobalName} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
 			body = appendToVector(body,
-				binary.AppendUvarint(append(entry, 3), uint64(m.cpuCounterGlobalIndex())+1+uint64(i)))
+				binary.AppendUvarint(append(entry, 3), uint64(m.cpuGlobal())+1+uint64(i)))
 		}
 		return body, nil
 	case sectionCode:
@@ -251,17 +250,17 @@ func appendToVector(vector, entry []byte) []byte {
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.remainingBytes, entry)
 }
 
-// appendCPUAndStackGlobals appends three globals to the body of a Wasm global
-// section: the counter for the current CPU time slice, [CPUBudgetGlobalName]
-// and [StackSizeGlobalName]. It returns the new body. r must be positioned at
-// the start of the section.
-func (m *moduleInfo) appendCPUAndStackGlobals(body []byte, r *binaryReader) []byte {
+// appendGlobals appends three globals to the body of a Wasm global section: the
+// counter for the current CPU time slice, [CPUBudgetGlobalName] and
+// [StackSizeGlobalName]. It returns the new body. r must be positioned at the
+// start of the section.
+func (m *moduleInfo) appendGlobals(body []byte, r *binaryReader) []byte {
 	if len(r.remainingBytes) > 0 {
 		m.definedGlobalCount = r.readU32()
 	}
-	for _, initial := range []uint32{OperationsPerCPUTimeSlice, CPUTimeSlicesAtStartup, 0} {
+	for _, initial := range []uint32{OperationsPerCPUTimeSlice, StartupSlices, 0} {
 		body = appendToVector(body,
-			slices.Concat([]byte{typeI32, 1, opConst}, encodeUintAsSignedLEB128(initial), []byte{opEnd}))
+			slices.Concat([]byte{typeI32, 1, opConst}, encodeSLEB128(initial), []byte{opEnd}))
 	}
 	return body
 }
@@ -273,7 +272,7 @@ func (m *moduleInfo) limitTableSizes(r *binaryReader) []byte {
 	out := binary.AppendUvarint(nil, uint64(n))
 	for ; n > 0 && r.err == nil; n-- {
 		kind := r.readByte()
-		initial, declared := r.readMemoryOrTableLimits()
+		initial, declared := r.readLimits()
 		limit := min(declared, initial+maxTableGrowth)
 		m.isTableSizeCapped = append(m.isTableSizeCapped, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
@@ -305,9 +304,9 @@ func (m *moduleInfo) readImports(r *binaryReader) {
 			m.importedFuncCount++
 		case 1:
 			r.readByte()
-			r.readMemoryOrTableLimits()
+			r.readLimits()
 		case 2:
-			r.readMemoryOrTableLimits()
+			r.readLimits()
 			m.hasMemory = true
 		case 3:
 			r.readBytes(2)
@@ -318,9 +317,8 @@ func (m *moduleInfo) readImports(r *binaryReader) {
 	}
 }
 
-// encodeUintAsSignedLEB128 returns the non-negative number v in signed LEB128
-// encoding.
-func encodeUintAsSignedLEB128(v uint32) (out []byte) {
+// encodeSLEB128 returns the non-negative number v in signed LEB128 encoding.
+func encodeSLEB128(v uint32) (out []byte) {
 	for v >= 0x40 {
 		out = append(out, byte(v&0x7f|0x80)) // seven bits
 		v >>= 7

@@ -30,12 +30,12 @@ func MeasureModuleSize(wasm []byte) (ModuleSize, error) {
 			size.CodeBytes += int64(len(section.remainingBytes))
 		case sectionMemory:
 			section.readU32()
-			initial, _ := section.readMemoryOrTableLimits()
+			initial, _ := section.readLimits()
 			size.InitialMemoryBytes = int64(initial) * pageSize // at most 32 bits
 		case sectionTable:
 			for n := section.readU32(); n > 0 && section.err == nil; n-- {
 				section.readByte()
-				initial, limit := section.readMemoryOrTableLimits()
+				initial, limit := section.readLimits()
 				// At most 32 bits.
 				size.MaxTableBytes += int64(min(limit, initial+maxTableGrowth)) * elementSize
 			}
